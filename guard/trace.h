@@ -73,11 +73,11 @@ enum rguard_trace_event {
 };
 
 /* The records RGUARD_TRACE_OPTIONS that follow a RGUARD_TRACE_START spell a line of text, if their
- * NULs are dropped. It has a word NAME=VALUE for the defaults, for the timeouts, and for each option
- * that is set, such as "defaults=600 watch=1". The word "service=1" stands for a service, and
- * "engine.digest=NULL" for an engine without digest(). Releases before 0.6 write no such record. */
+ * NULs are dropped. It has a word NAME=VALUE for the timeouts, and for each option
+ * that is set, such as "election_ms=1000 watch=1". The word "service=1" stands for a service, and
+ * "engine.digest=NULL" for an engine without digest(). */
 
-/* RGUARD_TRACE_START says whether the engine saves snapshots. Releases before 0.5 do not say. */
+/* RGUARD_TRACE_START says whether the engine saves snapshots. */
 enum rguard_trace_saves {
     RGUARD_TRACE_SAVES_UNKNOWN = 0,
     RGUARD_TRACE_SAVES_NO = 1,

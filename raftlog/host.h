@@ -57,7 +57,7 @@ struct rguard_host_options
      * then also the setting of all its groups. */
     int repair;
 
-    /* This number chooses the defaults of the host, and of each group that leaves its own at 0. */
+    /* Leave this at 0, as in the options of a replica. */
     uint64_t defaults;
 };
 

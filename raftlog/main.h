@@ -13,7 +13,7 @@ extern "C" {
 
 /* ---- the parts, for a main() of the program's own -------------------------------------------- */
 
-/* Sets all of @options, whose size must be set, from the flags in @argv, with @program's defaults,
+/* Sets all of @options, whose size must be set, from the flags in @argv, with
  * options.watch and a log on standard error. It opens nothing: the flags --listen, --metrics,
  * --events, --trace and --when-removed are only checked, and left to rguard_flag_value(). Of @program
  * it calls only the flags' take(), and the engine may be NULL.
@@ -27,7 +27,7 @@ RGUARD_API int rguard_flags_parse(const struct rguard_program *program, int argc
 /* Serves /metrics, /health, /ready, /stoppable and /live at the "host:port" @address, on @loop. The pages
  * say "not running" until rguard_port_show() is called.
  *
- * @metrics: may be NULL; it gets @user. Before RGUARD_DEFAULTS_0_7, @loop waits while it runs.
+ * @metrics: may be NULL; it gets @user. @loop goes on while it runs.
  * Errors:  -EINVAL for an address that cannot be resolved; -EBUSY if the port is open; those of
  *          bind(). @errmsg explains them.
  * Thread:  that of @loop. */

@@ -45,7 +45,7 @@ typedef void (*rguard_done_cb)(void *user, int status);
  * trust, because it got the entry only as part of a snapshot or had to rebuild its state.
  *
  * The commands of one service are applied in the order in which it has queued them, although one
- * that fails leaves a gap. Only a leader of release 0.4 may change that order.
+ * that fails leaves a gap.
  *
  * @timeout_ms: sets the deadline; with 0 there is none. It also covers a wait for room in the queue.
  * Errors:  -ETIMEDOUT if no leader has taken the command in time; in its place RGUARD_EOLDMEMBER or
@@ -77,7 +77,7 @@ RGUARD_API int rguard_submit_async(rguard_service *svc, const void *cmd, size_t 
  * engine.version is sent neither it nor a snapshot, and does not start on a directory that has it.
  *
  * Errors:  RGUARD_EOLDMEMBER, without a wait for the deadline, until the leader has heard that all
- *          members have @version, and on a follower while a release before 0.5 leads. The caller
+ *          members have @version. The caller
  *          may then submit an older form of the command. -EINVAL if @version is above this member's
  *          engine.version.
  * Thread:  any but the loop's. */

@@ -24,8 +24,8 @@
  * knows as raftguard-test-node. It is for tests only: it has no passwords, serves only loopback
  * addresses, and ends the process when memory runs out.
  *
- * This node drives a replica without a service, with options.watch and with options.defaults = 0, and
- * not RGUARD_DEFAULTS_0_5 or later. To test a program as it ships, give command() and check() to
+ * This node drives a replica without a service, with options.watch.
+ * To test a program as it ships, give command() and check() to
  * rguard_main() instead (raftguard.h). */
 
 #ifdef __cplusplus

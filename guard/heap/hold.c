@@ -211,7 +211,7 @@ bool rguard__hold_evict(size_t bytes, struct rguard__heap_block *b, uintptr_t *f
     return false;
 }
 
-/* A library before release 0.7 gives no room, so it takes a move for a free. */
+/* Unless a replica can give room, a move counts as a free. */
 void rguard__hold(struct rguard__heap_block *b, size_t moved_len)
 {
     if ((b->flags & RGUARD__IS_HELD) != 0) {

@@ -53,21 +53,19 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .attribute = rguard__heap_attribute,
                                         .stats = read_stats,
                                         .diagnose = rguard__heap_diagnose,
-                                        .mitigate = rguard__heap_mitigate,
                                         .hits = rguard__heap_hits,
                                         .configure = configure,
                                         .excuse = rguard__heap_excuse,
                                         .survived = rguard__survived,
                                         .n_survived = rguard__survived_total,
                                         .unguarded = rguard__heap_unguarded,
-                                        .mitigate_in = rguard__heap_mitigate_in,
                                         .record_callers = rguard__heap_record_callers,
                                         .over_budget = rguard__heap_over_budget,
                                         .forget = rguard__heap_forget,
                                         .last_hit = rguard__heap_last_hit,
                                         .pause_sample = rguard__sample_pause,
                                         .grown = rguard__heap_grown,
-                                        .mitigate_finely = rguard__heap_mitigate_finely,
+                                        .mitigate = rguard__heap_mitigate,
                                         .blame_overrun = rguard__heap_blame_overrun,
                                         .is_intact = rguard__heap_is_intact,
                                         .record_stacks = rguard__heap_record_stacks,
@@ -90,7 +88,7 @@ static int attach(rguard__heap_fatal fatal)
         rguard__sample_widen();
         return rguard__sweep_start();
     }
-    rguard__heap_mitigate(0, 0);
+    rguard__heap_mitigate(0, 0, &(struct rguard__scope){});
     rguard__heap_record_callers(0, 0);
     rguard__heap_set_traps(0, 0);
     RGUARD__STORE(rguard__heap_stamp, NULL);

@@ -21,17 +21,7 @@ static unsigned recorded_size;
 static bool has_had_rules;
 static pthread_mutex_t *const lock = &rguard__mitigations_lock;
 
-void rguard__heap_mitigate(uintptr_t site, uint8_t flags)
-{
-    rguard__heap_mitigate_in(site, flags, &(struct rguard__scope){{0}});
-}
-
-void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard__scope *scope)
-{
-    rguard__heap_mitigate_finely(site, flags, scope);
-}
-
-void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags, const struct rguard__scope *scope)
+void rguard__heap_mitigate(uintptr_t site, uint16_t flags, const struct rguard__scope *scope)
 {
     rguard__heap_lock(lock);
     const uint32_t rule = rguard__rule_of(rules, site);

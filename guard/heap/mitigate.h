@@ -8,10 +8,7 @@
 #pragma GCC visibility push(hidden)
 
 /* These implement the functions of rguard__heap with those names. Flags of 0 end all mitigations. */
-void rguard__heap_mitigate(uintptr_t site, uint8_t flags);
-void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard__scope *scope);
-void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags,
-                                  const struct rguard__scope *scope);
+void rguard__heap_mitigate(uintptr_t site, uint16_t flags, const struct rguard__scope *scope);
 void rguard__heap_record_callers(uintptr_t site, uint64_t len);
 void rguard__heap_set_traps(uint64_t len, unsigned n);
 void rguard__heap_forget(uintptr_t site);

@@ -34,9 +34,9 @@ struct rguard__heap_stats
  * name cannot be used. */
 #define RGUARD__HEAP_INTERFACE "0.3.0"
 
-/* This format refuses a heap whose interface has the other name that it is given. */
-#define RGUARD__HEAP_MISFITS                                                                    \
-    "the guarded heap is of version %.32s, which this library cannot use; link or preload the " \
+/* This message refuses a heap that has another interface, or a shorter one. */
+#define RGUARD__HEAP_MISFITS                                                               \
+    "the guarded heap is of a version which this library cannot use; link or preload the " \
     "heap of release " RGUARD_VERSION_STRING
 
 /* This format says that so many MiB, from rguard__heap.unguarded(), lie outside the heap. */
@@ -63,9 +63,7 @@ struct rguard__heap
     const char *version;
     /* True with RGUARD_HEAP=thorough. */
     bool thorough;
-    /* The heap's struct has this many bytes. In release 0.3 it is 0, and the struct ends after
-     * hits(). rguard__heap() adds what an earlier release lacks, as functions that do nothing, except
-     * that forget(), last_hit(), pause_sample(), blame_overrun(), is_intact() and use_room() stay NULL. */
+    /* The heap's struct has this many bytes. */
     uint32_t size;
     /* Sends the heap's findings to @fatal, and starts the thread that sweeps the heap. With NULL
      * the heap reports a finding itself and aborts, as it does at first. Returns 0 or -errno. */
@@ -86,10 +84,8 @@ struct rguard__heap
     /* Fills @out if @v is an error that a mitigation of the heap may absorb. Call it on the
      * thread that found @v. This is signal-safe. */
     void (*diagnose)(const struct rguard_violation *v, struct rguard__diagnosis *out);
-    /* Gives the blocks that are allocated at @site from now on the mitigation @flags (padding.h),
-     * beside those that they get already. A @site of 0 stands for all. The mitigations of all callers
-     * are merged, and end with attach(NULL). */
-    void (*mitigate)(uintptr_t site, uint8_t flags);
+    /* This field only keeps the later ones where release 0.9 expects them. */
+    void *unused_1;
     /* Stores how many errors the mitigations were seen to absorb, by enum rguard__error. */
     void (*hits)(uint64_t out[RGUARD__ERRORS]);
 
@@ -106,8 +102,7 @@ struct rguard__heap
     /* Returns the bytes of private memory outside the heap if they are most of the process's, and
      * otherwise 0. It reads a file of /proc. */
     uint64_t (*unguarded)(void);
-    /* Works as mitigate(), but blocks outside the @scope are padded only while that is cheap. */
-    void (*mitigate_in)(uintptr_t site, uint8_t flags, const struct rguard__scope *scope);
+    void *unused_2; /* So does this one. */
     /* Has the new blocks of @site in the size class of @len remember their callers, which a finding
      * then shows. It replaces the site of the last call; 0 stands for none. */
     void (*record_callers)(uintptr_t site, uint64_t len);
@@ -123,8 +118,10 @@ struct rguard__heap
     /* Returns how many blocks of @site have lacked its padding, and have grown into their gaps instead.
      * The count may begin anew after forget(). A @site of 0 stands for all. */
     uint64_t (*grown)(uintptr_t site);
-    /* Works as mitigate_in(), which takes only the coarse @flags. */
-    void (*mitigate_finely)(uintptr_t site, uint16_t flags, const struct rguard__scope *scope);
+    /* Gives the blocks that are allocated at @site from now on the mitigation @flags (padding.h), beside
+     * those that they get already. A @site of 0 stands for all. Blocks outside the @scope are padded only
+     * while that is cheap. The mitigations of all callers are merged, and end with attach(NULL). */
+    void (*mitigate)(uintptr_t site, uint16_t flags, const struct rguard__scope *scope);
     /* If the fatal violation @v may stem from an overrun that has left its block's slot, and there is one,
      * makes @v the finding of that and returns true. It looks at the blocks of this thread's apply, or
      * with @everywhere at all, which takes about as long as check_all(). This is signal-safe. */
@@ -140,8 +137,7 @@ struct rguard__heap
     void (*set_traps)(uint64_t len, unsigned n);
     /* Stores an overrun that such padding has absorbed, and forgets it. Returns false if there is none. */
     bool (*trapped)(struct rguard_violation *v, struct rguard__diagnosis *d);
-    /* Tells the heap that its findings can bring RGUARD__ROOM. That of release 0.7 lets such blocks grow in place
-     * only on the threads that have passed true, which rguard__heap() sees to. */
+    /* Tells the heap, for good, that its findings can bring RGUARD__ROOM. @uses must be true. */
     void (*use_room)(bool uses);
     /* Returns how many writes were lost, because they went to the old place of a block that had outgrown its room. */
     uint64_t (*lost_writes)(void);
@@ -155,9 +151,9 @@ struct rguard__heap
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */
 RGUARD_API const struct rguard__heap *rguard_heap_interface(void);
 
-/* Returns the guarded heap if it serves this process's malloc(), and otherwise NULL. A heap with
- * another interface is not returned, and the name of that goes to *@other, which may be NULL. Call it once
+/* Returns the guarded heap if it serves this process's malloc(), and otherwise NULL. A heap that
+ * this library cannot use is not returned, and sets *@misfits, which may be NULL. Call it once
  * before a signal handler does; later calls are signal-safe. */
-const struct rguard__heap *rguard__heap(const char **other);
+const struct rguard__heap *rguard__heap(bool *misfits);
 
 #endif

@@ -27,7 +27,7 @@ struct rguard__mitigation
     /* This allocation site gets the mitigation. All zeros stand for every site. */
     struct rguard__code_location site;
     /* The blocks lie in the arenas with this name. If they lie in the guarded heap, the name is
-     * empty and a scope follows it, which release 0.3 ignores. */
+     * empty and a scope follows it. */
     union
     {
         char arena[24];
@@ -43,9 +43,9 @@ struct rguard__mitigation
     /* This is the enum rguard__error that led to the last step. */
     uint8_t error;
     /* These are the steps of the padding behind the blocks and, in the high half, before them. A step
-     * counts only if it belongs to the level in `flags`, because releases up to 0.5 change that alone. */
+     * counts only if it belongs to the level in `flags`, because a table from 0.5 or earlier may have changed that alone. */
     uint8_t steps;
-    /* This is 1 if the blocks get room to grow in place. Releases up to 0.6 ignore it. */
+    /* This is 1 if the blocks get room to grow in place. */
     uint8_t room;
     uint8_t reserved[3];
     union
@@ -55,7 +55,7 @@ struct rguard__mitigation
         struct
         {
             char short_place[192];
-            /* Release 0.7 uses the room from this entry on. It is written as 1, and never read. */
+            /* A table from 0.7 has an index here. It is written as 1, and never read. */
             uint64_t room_from;
         };
     };

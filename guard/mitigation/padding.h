@@ -19,7 +19,7 @@
 
 /* These are the flags of a block. Those of a block without a mitigation are 0.
  *
- * Their low byte, the coarse flags, is all that arenas and releases up to 0.5 know. It gives each side
+ * Their low byte, the coarse flags, is all that arenas know, and all that a table from before 0.6 has. It gives each side
  * a level of padding: none, 64 bytes, 2 KiB or 64 KiB. The high byte says how often that is halved.
  * So whoever ignores it pads more than is needed, and never less. */
 enum {
@@ -31,7 +31,7 @@ enum {
     RGUARD__HOLD = 0x10,
     /* A second free of the block is ignored while it is held. */
     RGUARD__IGNORE_FREE = 0x20,
-    /* The block has room to grow in place. Only the heap knows this, from release 0.7 on (heap/room.h). */
+    /* The block has room to grow in place. Only the heap knows this (heap/room.h). */
     RGUARD__ROOM = 0x4000,
     /* A mitigation consists of the flags above, of which these are the coarse ones. */
     RGUARD__MITIGATION_FLAGS = 0x7f3f,

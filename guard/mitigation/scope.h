@@ -16,7 +16,7 @@
 #define RGUARD__SCOPE_HASHES 162u
 #define RGUARD__SCOPE_BITS   176u
 
-/* A bit is set for what is left out, so the zeros of release 0.3 stand for the whole site. */
+/* A bit is set for what is left out, so the zeros in a table from 0.3 stand for the whole site. */
 struct rguard__scope
 {
     uint8_t left_out[RGUARD__SCOPE_BITS / 8];

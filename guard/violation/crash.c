@@ -6,10 +6,8 @@
  *                  [record][names of the functions]                        a replica's
  *                  [record][names, padded with spaces][diagnosis]          the same, for a heap or slot error
  *
- * Releases 0.1 and 0.2 read no further than the names.
- *
  * A full disk takes no new file. So a replica's crash file has a spare, whose space is allocated in advance. That has
- * only zeros, unless it holds the record. It has another name, because earlier releases take any crash file for a
+ * only zeros, unless it holds the record. It has another name, because any crash file is taken for a
  * fault.
  *
  * Invariant: a record is accepted only if it is complete and its checksum matches. */
@@ -56,7 +54,7 @@ struct appendix
     struct rguard__code_location site;
     /* This is the CRC32C of the two fields before it. */
     uint64_t crc;
-    /* This stack allocated the block. It is only used for names, and release 0.3 lacks it. */
+    /* This stack allocated the block. It is only used for names, and a file from 0.3 lacks it. */
     struct rguard__code_location allocated[RGUARD_SLOT_FRAMES];
 };
 
@@ -557,7 +555,7 @@ int rguard__crash_load(const char *path, struct rguard__crash *out)
         crash.subject = crash.v.term;
         crash.v.term = 0;
     }
-    /* An earlier release does not read the spare, and may have run and applied the entry since. */
+    /* A release before 0.9 may have left the spare unread, and applied the entry since. */
     if (is_spare && rguard__history()->restarts == 0) {
         crash.flags &= ~(uint32_t)(RGUARD__CRASH_NEVER_APPLIED | RGUARD__CRASH_IN_ENTRY);
     }

@@ -74,7 +74,7 @@ struct rguard__crash
     struct rguard_violation v;
     /* This is the CRC32C of all the bytes before it. */
     uint32_t crc;
-    /* These are enum rguard__crash_flag values. Releases 0.1 and 0.2 write 0. */
+    /* These are enum rguard__crash_flag values. A file from before 0.3 has 0. */
     uint32_t flags;
 
     /* rguard__crash_load() takes these from the rest of the file, and zeroes what is not there.

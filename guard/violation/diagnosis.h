@@ -26,8 +26,7 @@ struct rguard__diagnosis
     {
         /* An overrun or underrun went at least this many bytes beyond the block and its padding. */
         uint64_t distance;
-        /* This is 1 for a use after free in the heap, if realloc() has moved the block. Releases up to 0.6
-         * ignore it. */
+        /* This is 1 for a use after free in the heap, if realloc() has moved the block. */
         uint64_t has_moved;
     };
     /* The block has this many bytes, without its padding, or 0 if that is unknown. */
@@ -47,14 +46,14 @@ struct rguard__diagnosis
     /* This is 1 if the guarded heap has refused padding to a block that needed it. */
     uint8_t over_budget : 1;
     /* This is 1 if the heap cannot afford the padding or room against this error, and the command or query
-     * may be refused instead. Releases up to 0.7 take it for the field before. */
+     * may be refused instead. */
     uint8_t is_unaffordable : 1;
     /* This is 1 if the heap is over its budget, and that has not been raised yet. */
     uint8_t can_raise_budget : 1;
     uint8_t unused : 5;
     /* This is 1 for such an overrun in the heap, if the block's site had padding by then. */
     uint8_t was_expected;
-    /* The remaining fields are 0 for an arena, and releases up to 0.5 ignore them. The level of the
+    /* The remaining fields are 0 for an arena, and in a record from before 0.6. The level of the
      * padding that the access has passed was halved this many times. */
     uint8_t halvings : 3;
     /* This is 1 if the damage has reached another live block. */

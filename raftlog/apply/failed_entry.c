@@ -6,14 +6,14 @@
  *     {magic u64, index u64, term u64, count u16, flags u16, crc32c of those 28 bytes u32}
  *
  * It is stored before the process ends and before a reload, but not before the retry that follows a
- * rewind. Releases 0.1 and 0.2 take the flags for a part of the count, which changes nothing there.
+ * rewind.
  *
  * Nothing is written when an entry is applied, so a new process does not know how far the last one
  * has come. It knows only which entries no earlier one can have had: those that were made later,
  * and those from a failed entry on, if the record says that this one was never applied.
  *
  * A member that gives an entry up untried stores a record too. That has the form of one failure outside the
- * engine, so release 0.7 also keeps its database, and removes the record in time.
+ * engine.
  *
  * Invariant: a record that says "never applied" is durably gone before anybody sees a state with its entry. */
 #include "guard/support/testing.h"
@@ -41,7 +41,7 @@ enum {
     LASTING = 1 << 22
 };
 /* The nine bits from this one on have rguard_poison.erring_since. That is 1 plus the seconds of the monotonic
- * clock, which outlives a process, modulo the second number. Releases up to 0.8 ignore them, and LASTING. */
+ * clock, which outlives a process, modulo the second number. */
 #define ERRING_SHIFT 23
 #define CLOCK_WRAPS  511u
 

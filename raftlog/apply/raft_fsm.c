@@ -38,8 +38,7 @@ int rguard_engine_from_fsm(struct raft_fsm *fsm, struct rguard_engine *engine)
         return -EINVAL;
     }
     /* The struct is cleared by its size, which must also cover the fields that are set below. */
-    if (engine == NULL || engine->size < offsetof(struct rguard_engine, load_begin) ||
-        engine->size > 4096) {
+    if (engine == NULL || engine->size < sizeof *engine || engine->size > 4096) {
         return -EINVAL;
     }
     const size_t size = engine->size;

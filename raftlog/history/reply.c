@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A node tells rguard-status of its history. The tool asks again until a reply has no record:
  *
- *     options defaults=800 election_ms=1000 ...     for a report of a fault
+ *     options election_ms=1000 heartbeat_ms=100     for a report of a fault
  *     record 17 1798942041123 2 0 388 begins ...    as in trouble/record.h */
 #include "raftlog/history/history.h"
 
@@ -27,8 +27,7 @@ static void of_options(struct rguard_status_reply *out, const struct rguard_repl
     {
         const char *name;
         uint64_t value;
-    } options[] = {OPTION(defaults),
-                   OPTION(election_ms),
+    } options[] = {OPTION(election_ms),
                    OPTION(heartbeat_ms),
                    OPTION(policy),
                    OPTION(on_repeat),

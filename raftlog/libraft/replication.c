@@ -555,7 +555,7 @@ static bool on_rejection(struct rguard_libraft *lr, struct rguard_flow *f,
     }
     if (f->probing) {
         begin_probing(lr, f, earlier(lr, f, last));
-        /* A follower of release 0.1 does not announce that it has lost its data. */
+        /* A follower whose directory was put back does not know that it has lost entries. */
         p->match_index = MIN(p->match_index, f->next - 1);
         return true;
     }

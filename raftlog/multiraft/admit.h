@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This is the interface between a replica and its multi-Raft host. A group differs from a lone
- * replica in three ways. It lacks some behaviours (node/defaults.h), which admit.c lists with their
+ * replica in three ways. It lacks some behaviours (node/lone.h), which admit.c lists with their
  * reasons. It has other I/O functions for its log and its network. And it shares what the functions
  * here name. */
 #ifndef RGUARD_RAFTLOG_ADMIT_H

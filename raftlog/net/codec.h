@@ -19,15 +19,14 @@ enum {
     RGUARD_FRAME_ANSWER = 33,
     /* This frame follows a HELLO if the address for clients is too long to fit into that. */
     RGUARD_FRAME_ANNOUNCE = 34,
-    /* This frame is a probe or its reply (probe.c). It needs a peer with RGUARD_CAN_PROBE. */
+    /* This frame is a probe or its reply (probe.c). */
     RGUARD_FRAME_PROBE = 37,
 
     /* The remaining frames go to the replica. The table in replica/events.c gives the length of
-     * each and the capability that it needs, and the file that is named here has its format. */
+     * each, and the file that is named here has its format. */
     RGUARD_FRAME_DIGEST_ASK = 17, /* protocol/digest.c */
     RGUARD_FRAME_DIGEST = 18,
-    /* The handshake has the type of a digest query, but is too long to be one. So release 0.1
-     * ignores it silently. */
+    /* The handshake has the type of a digest query, but is too long to be one. */
     RGUARD_FRAME_HANDSHAKE = RGUARD_FRAME_DIGEST_ASK, /* protocol/handshake.c */
     RGUARD_FRAME_RECORDS_ASK = 19,
     RGUARD_FRAME_RECORDS = 20,

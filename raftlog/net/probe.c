@@ -10,9 +10,8 @@
  * identifies the process at the peer's configured address. While that process replies, any other
  * that calls with the peer's id is refused. A multi-Raft host probes once for all its groups.
  *
- * Invariant: at most one request to a peer awaits its reply, and only a peer that has shown
- * RGUARD_CAN_PROBE is sent one. A refusal may go to any release, because the earlier ones discard
- * whatever comes back on a connection to a peer.
+ * Invariant: at most one request to a peer awaits its reply, and only a peer that has sent its
+ * handshake is sent one.
  *
  *     frame    = {kind u32, flags u32 (1 duplicate, 2 datagram), time in ms u64}; later releases
  *                may append fields

@@ -11,15 +11,14 @@
  * position and the offer's round number. The leader seeks to that position and begins a new round,
  * so that older replies no longer move it. A WANT that is ahead of the leader needs no round.
  *
- * If the snapshot has linked files (storage/links.h) and the follower has RGUARD_CAN_LINKS, the
+ * If the snapshot has linked files (storage/links.h), the
  * list of those files follows the data, at offsets of its own:
  *
  *     0                                                    bytes       bytes + list.bytes
  *     | other files | linked | linked, and held | linked | list of links |
  *       second ...................  skipped  ...........   first
  *
- * The follower asks for the list first, and then for all but the files that it holds already. A
- * follower that ignores the list, as releases up to 0.4 do, gets the same data whole. */
+ * The follower asks for the list first, and then for all but the files that it holds already. */
 #ifndef RGUARD_RAFTLOG_NET_SNAPSHOT_H
 #define RGUARD_RAFTLOG_NET_SNAPSHOT_H
 
@@ -30,8 +29,7 @@
 #define RGUARD_WINDOW_CHUNKS 8u /* A follower buffers this many chunks of an incoming snapshot. */
 
 /* A follower's WANT with one of these round numbers requests no bytes. It is a complaint about the
- * snapshot that the WANT's receiver has sent. A release that knows no complaints at most pauses its
- * transfer. */
+ * snapshot that the WANT's receiver has sent. */
 /* With this round number, a follower complains that its engine could not load the offered
  * snapshot. */
 #define RGUARD_ROUND_UNLOADABLE (UINT64_MAX - 2)
@@ -59,7 +57,7 @@ struct rguard_transfer
     uint64_t upto; /* In a WANT, the leader may send the bytes before this offset. */
     /* The payload of a PART is the chunk. That of an OFFER is an InstallSnapshot, which in place of
      * data has the digest that the snapshot records, and a struct rguard_list_offer if there is a
-     * list. Releases up to 0.4 ignore both. */
+     * list. */
     const uint8_t *rest;
     size_t len;
     uint32_t rest_crc;

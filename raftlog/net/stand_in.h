@@ -6,7 +6,7 @@
  *     anything else                    it leaves the bytes unread, and the loop adopts the connection
  *
  * The tool asks by a second protocol name in its TLS hello, or without TLS by the flag `force` in its
- * request. The loop ignores both, and so do earlier releases.
+ * request. The loop ignores both.
  *
  * The stand-ins of a process share one thread, which visits them in turn. It runs while any of them is open.
  *

@@ -3,7 +3,7 @@
  *
  *     an empty membership query of 44 bytes, whose echo is "RGSTATUS";
  *     kind u32, force u32, group, cluster, index u64;
- *     since release 0.4: change u32, term, id, by u64, an address padded with zeros;
+ *     change u32, term, id, by u64, an address padded with zeros;
  *     later releases may append fields
  *
  * Invariant: a reply consists of whole lines, whatever bytes a name or a message has. */
@@ -26,7 +26,7 @@
 #include <time.h>
 
 #define MAGIC UINT64_C(0x5355544154534752)
-/* These are the offsets of two fields of the membership query, of the trailer, and of what release 0.4 has added. */
+/* These are the offsets of two fields of the membership query, of the trailer, and of its change. */
 enum { MEMBERS_LENGTH_AT = 4, ECHO_AT = 32, TRAILER_AT = 44, CHANGE_AT = 76 };
 
 /* From this round-trip time on, in ms, the network is mentioned as slow. */

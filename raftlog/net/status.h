@@ -3,7 +3,7 @@
  *
  * A request is a membership query (protocol/membership.c) with a trailer. So it travels on a
  * connection of its own, which is authenticated like a peer's. The query names no cluster and no
- * members: release 0.2 learns nothing from it, and replies with its own members.
+ * members.
  *
  * A reply is text. Each line has a key, a blank and a value, and a reader skips unknown keys:
  *

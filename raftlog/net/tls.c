@@ -63,7 +63,7 @@ static int select_protocol(SSL *ssl, const uint8_t **out, uint8_t *out_len, cons
 }
 
 /* Chooses the key exchanges. OpenSSL refuses a list with one that it lacks, and its FIPS provider
- * lacks X25519. Every release accepts P-256. */
+ * lacks X25519. Every node accepts P-256. */
 static bool set_groups(SSL_CTX *ctx)
 {
     if (SSL_CTX_set1_groups_list(ctx, "X25519:P-256")) {

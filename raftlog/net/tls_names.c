@@ -6,7 +6,7 @@
  * "raftguard-3" and "raftguard-3.orders" do here, says nothing about the cluster and is left out.
  *
  * Two nodes accept each other if the domains that remain are the same, in any order. They overlap
- * if each has the other's first domain, which is all that release 0.2 asks. Overlapping domains may
+ * if each has the other's first domain. Overlapping domains may
  * be one cluster's and a host name for each zone, or one zone's and a name for each cluster. The
  * certificates cannot tell which, but the address at which the operator has put a member can.
  *

@@ -24,7 +24,7 @@
 #define QUICK_RETRY_MS 1u
 /* An attempt to connect that takes longer than this has probably lost its SYN. */
 #define LOST_SYN_MS 300u
-#define HELLO_BYTES 64u /* Release 0.1 accepts only a HELLO whose body has fewer bytes than this. */
+#define HELLO_BYTES 64u /* The body of a HELLO has fewer bytes than this. */
 
 /* ---- dialling peers -------------------------------------------------------------------------- */
 

@@ -11,7 +11,7 @@
  *  3. A replica that has applied 17 before it learned of 20 gives that state up.
  *
  * A state that is loaded at an index from 17 to 19 counts as having the command, unless its snapshot
- * says that it obeys the rejections up to 20. Older releases cannot load such a snapshot, so only a
+ * says that it obeys the rejections up to 20. Only a
  * blocked replica takes one, for a peer that waits. A database says the same in its applied position
  * (apply/durable.c). */
 #ifndef RGUARD_RAFTLOG_UTIL_FAILED_ENTRY_H

@@ -56,7 +56,7 @@ struct rguard_log_end rguard__log_end(const struct rguard_node *node);
 /* Reads the vote floor from the directory. The log and node->member must have been loaded. */
 int rguard__floor_load(struct rguard_node *node);
 /* Records in the vote floor's file which loss of data it is for (node->member.returning), or
- * deletes the file if no entry was given up after all. If a tool or an older release cuts the log
+ * deletes the file if no entry was given up after all. If a tool cuts the log
  * later, that loss then cannot inherit a floor that is too low. */
 int rguard__floor_tie(struct rguard_node *node);
 /* Stores the present end of the log durably as the vote floor, so that the node will not vote for a

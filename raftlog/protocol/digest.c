@@ -14,7 +14,7 @@
  *
  * A peer that has not applied that far replies with its newest digest, and replies again when it
  * has reached the index. A peer that no longer remembers the digest says so. One that can get a state
- * only from another member replies with NO_STATE in `known`, which earlier releases ignore.
+ * only from another member replies with NO_STATE in `known`.
  * Queries may be lost, so they are repeated when RGUARD_TIMER_PROBE fires. */
 #include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"

@@ -12,9 +12,9 @@
  *  2. A vote counts only for the process that has asked for it. A candidate that crashes before its
  *     write may campaign in the same term again, and by then the voter may have lost its disk and
  *     voted for another node. So the answer names the boot nonce of the process that has asked, and
- *     a request leaves early only for a voter that answers in this way.
+ *     a request leaves early only for a voter whose handshake has come.
  *
- *     answer = RequestVoteResult, and to a peer with RGUARD_CAN_VOTE_NONCE also {nonce u64}
+ *     answer = RequestVoteResult, {nonce u64}
  *
  * tests/model/election.pml shows that each rule is needed. A multi-Raft host makes no exception,
  * because its groups go on while their votes are being written (multiraft/transport.c). */

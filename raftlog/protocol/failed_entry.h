@@ -41,7 +41,7 @@ struct rguard_entry_report
     /* True if the sender has FAILED, and is sure that no run of its process has applied the entry
      * with a result that counted. */
     bool never_applied;
-    /* True if the sender has FAILED, and does not expect the cause to pass. Releases up to 0.8 never say so. */
+    /* True if the sender has FAILED, and does not expect the cause to pass. */
     bool is_lasting;
     /* True if the entry is committed, and the sender was the leader of its term. */
     bool has_led;
@@ -75,8 +75,7 @@ struct rguard_entry_count
     bool outweighs_tie;
 };
 
-/* Sends @report to @peer. A peer of an older release is sent a digest query instead, if @report
- * asks. */
+/* Sends @report to @peer, if that is of this cluster. */
 void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
                                const struct rguard_entry_report *report);
 /* Decodes a frame of the type RGUARD_FRAME_OUTCOME. Returns false if it is malformed. */

@@ -29,7 +29,7 @@ enum rguard_fault_message_kind {
     RGUARD_FAULT_MESSAGE_DAMAGE = 5
 };
 
-/* A fault message has these flags. Releases up to 0.6 send none, and ignore them. */
+/* A fault message has these flags. */
 enum rguard_fault_message_flag {
     /* The memory error is enough for a mitigation (rguard__proves_bug()). */
     RGUARD_FAULT_MESSAGE_PROVES_BUG = 1,
@@ -37,8 +37,7 @@ enum rguard_fault_message_flag {
     RGUARD_FAULT_MESSAGE_IS_DEADLY = 2,
     /* The heap has found the error in a query, or in the check after it. */
     RGUARD_FAULT_MESSAGE_IN_QUERY = 4,
-    /* The access was seen, but not at the end of its block, so it may have been meant for a neighbour. Release 0.7
-     * ignores this. */
+    /* The access was seen, but not at the end of its block, so it may have been meant for a neighbour. */
     RGUARD_FAULT_MESSAGE_DOUBTS_BLOCK = 8
 };
 
@@ -57,7 +56,7 @@ struct rguard_fault_message
             uint64_t term, index;
         };
         /* A member that passes on the fault message of a query names a member that one has ended, or 0. It also says
-         * for how many ms it stays wary (deadly_query.c). Releases up to 0.6 send zeros. */
+         * for how many ms it stays wary (deadly_query.c). */
         struct
         {
             uint64_t victim, wary_ms;

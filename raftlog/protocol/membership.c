@@ -414,10 +414,10 @@ static void ask_absent_members(struct rguard_peers *ps)
     }
 }
 
-/* Tells whether the peers understand membership queries. Release 0.1 does not, but no node of that
- * release is left in a cluster that has an id. A node that has lost the id with its directory or
+/* Tells whether there is a cluster to ask about, which is so once it has an id.
+ * A node that has lost the id with its directory or
  * its metadata goes by the ids in its peers' handshakes. */
-static bool is_understood(struct rguard_peers *ps)
+static bool has_cluster_to_ask(struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
     const bool forgot =
@@ -444,7 +444,7 @@ void rguard__membership_query_tick(struct rguard_peers *ps)
     e->quiet_ms = led ? 0 : e->quiet_ms + o->heartbeat_ms;
     e->pause_ms -= e->pause_ms < o->heartbeat_ms ? e->pause_ms : o->heartbeat_ms;
     e->removed = e->removed && !heard;
-    bool lost = e->quiet_ms >= (uint64_t)WAIT_TIMEOUTS * o->election_ms && is_understood(ps);
+    bool lost = e->quiet_ms >= (uint64_t)WAIT_TIMEOUTS * o->election_ms && has_cluster_to_ask(ps);
     if (e->pause_ms > 0 || !rguard__may(ps->node, RGUARD_MAY_GREET)) {
         return;
     }

@@ -8,24 +8,19 @@
  *  4. the longer log.
  *
  * A *score* is that order as one number, the highest first. A follower adds what its leader needs
- * for the score to each AppendEntries result, if the leader has RGUARD_CAN_RANK:
+ * for the score to each AppendEntries result:
  *
- *     result = AppendEntriesResult, {applied u64, priority i32, flags u32}, {unheard, engine_ms u32}
+ *     result = AppendEntriesResult, {applied u64, priority i32, flags, unheard, engine_ms u32}
  *     flags  = 1 if it keeps up, 2 if it may lead, 4 if its engine waits, backlog_bits from bit 8 on,
  *              and own_heartbeats in the upper 16 bits
- *
- * Only a leader with RGUARD_CAN_HEARING gets the last two fields.
- *
- * A member of an earlier release counts as ready, with the priority 0.
- *
- * Invariant: a score only orders campaigns. No vote depends on it, so the member that alone has the
+ Invariant: a score only orders campaigns. No vote depends on it, so the member that alone has the
  * newest log is elected whatever its score. */
 #ifndef RGUARD_RAFTLOG_PROTOCOL_RANK_H
 #define RGUARD_RAFTLOG_PROTOCOL_RANK_H
 
 #include "raftlog/protocol/protocol.h"
 
-/* The fitness at the end of an AppendEntries result has at most this many bytes. */
+/* The fitness at the end of an AppendEntries result has this many bytes. */
 #define RGUARD_FITNESS_BYTES 24u
 
 /* Returns the score of a member with the fitness @f, whose log ends at @index. It is below 2^62. */
@@ -51,7 +46,7 @@ bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer);
 /* Notes which members this node does not hear, and on a leader compares that with what its followers
  * have said. Call it at every tick. */
 void rguard__hearing_tick(struct rguard_peers *ps);
-/* Tells whether the engine of the follower @peer has a state. One of release 0.4 always has. */
+/* Tells whether the engine of the follower @peer has a state. */
 bool rguard__peer_has_state(const struct rguard_peers *ps, uint64_t peer);
 /* Returns the fitness of the follower @peer if it answers and its engine applies entries, or NULL. */
 const struct rguard_fitness *rguard__applying_peer(const struct rguard_peers *ps, uint64_t peer);

@@ -5,7 +5,7 @@
  *
  *     another member                                  may be the leader
  *     says in its handshake that it does not lead     no
- *     is connected, and does not say so               yes; releases before 0.9 never say it
+ *     is connected, and does not say so               yes
  *     is a group whose host is connected              yes, until its own handshake denies it
  *     has refused a connection                        no
  *     is silent                                       for SILENT_BEATS heartbeat intervals from the first tick on

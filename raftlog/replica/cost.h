@@ -78,9 +78,8 @@ void rguard__cost_tick(rguard_replica *rep);
 
 /* Returns how many entries of this replica's log have yet to be applied. */
 uint64_t rguard__backlog(const rguard_replica *rep);
-/* Tells whether this leader, or a majority, has as much work as it may have waiting. A command that @is_submitted
- * would wait in a service, and any other be refused. */
-bool rguard__is_overloaded(rguard_replica *rep, bool is_submitted);
+/* Tells whether this leader, or a majority, has as much work as it may have waiting. */
+bool rguard__is_overloaded(rguard_replica *rep);
 /* Returns how many entries are stored and known to be committed, but not applied by the engine. */
 uint64_t rguard__unapplied(const rguard_replica *rep);
 /* Returns for how many ms those entries are expected to keep the engine busy after the next one, if that

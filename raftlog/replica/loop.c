@@ -227,7 +227,7 @@ static void process_once(rguard_replica *rep)
         rguard__libraft_tick(&rep->libraft, is_storing);
     }
     /* A fault that repeats has likely ended the leader too. So this campaign waits for no proof of that, which a
-     * silent member or one of release 0.8 would withhold in every round. */
+     * silent member would withhold in every round. */
     if (rep->recovery.follows_fault && !RGUARD_TEST_OFF("campaign_after_repeat")) {
         rguard__last_fault_handled(&rep->recovery);
         rguard__campaign_after(&rep->libraft, rep->node.opt.heartbeat_ms);

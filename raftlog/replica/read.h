@@ -40,8 +40,6 @@ struct rguard_reads
     uint64_t index;
     /* The structs of finished reads are kept in this list for reuse. */
     struct rguard_read_req *free;
-    /* This request appends an empty entry, for voters whose release has no ReadIndex. */
-    struct raft_barrier barrier;
 };
 
 /* Answers the reads that can be answered, and requests a read index for those that wait. Call it in

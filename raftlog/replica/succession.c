@@ -279,7 +279,7 @@ static bool outpaces(const rguard_replica *rep, uint64_t id, uint64_t may_lack)
     if (s->overload_ms <= rep->node.opt.election_ms) {
         return false;
     }
-    /* A follower of release 0.5 does not report its time, and one that lags has spent its time on fewer entries. */
+    /* A follower may not have reported its time yet, and one that lags has spent its time on fewer entries. */
     if (!b->is_timed || b->fitness.applied + may_lack < s->applied) {
         return false;
     }
@@ -375,7 +375,7 @@ static uint64_t time_engine(rguard_replica *rep)
         if (s->overload_ms == 0 || !peer->boot.is_timed) {
             peer->boot.own_ms_before = s->engine_ms;
             peer->boot.engine_ms_before = peer->boot.fitness.engine_ms;
-            peer->boot.is_timed = peer->boot.fitness.is_whole;
+            peer->boot.is_timed = peer->boot.has_fitness;
         }
     }
     s->overload_ms = is_overloaded ? MIN(s->overload_ms + passed_ms, UINT64_C(3) * o->election_ms)

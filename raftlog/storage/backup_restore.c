@@ -332,8 +332,7 @@ int rguard_backup_restore(const char *file, const struct rguard_restore *to,
 int rguard__restore_check(const struct rguard_restore *to, char *errmsg, size_t errmsg_cap)
 {
     struct raft_configuration conf;
-    if ((to->size != sizeof *to && to->size != offsetof(struct rguard_restore, last_index)) ||
-        to->dir == NULL) {
+    if (to->size != sizeof *to || to->dir == NULL) {
         return rguard__fail(errmsg, errmsg_cap, -EINVAL, "option missing or wrong: size or dir");
     }
     const int rv = rguard__conf_of_peers(to->peers, to->n_peers, to->id, &conf, errmsg, errmsg_cap);
@@ -344,9 +343,7 @@ int rguard__restore_check(const struct rguard_restore *to, char *errmsg, size_t 
 int rguard__series_restore(const struct rguard_series *s, const struct rguard_restore *to,
                            struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
-    struct rguard_restore whole = {.size = 0};
-    struct restore r = {.to = &whole, .series = s, .backup = s->whole};
-    memcpy(&whole, to, to->size);
+    struct restore r = {.to = to, .series = s, .backup = s->whole};
     int rv = restore(&r, errmsg, errmsg_cap);
     if (rv == 0) {
         r.backup.info.cluster = r.cluster;

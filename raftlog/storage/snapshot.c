@@ -12,15 +12,15 @@
  * is one. Version 3 adds 8 for the struct rguard_form, and is written only if that is not plain.
  *
  * Version 4 is written only for a snapshot with linked files (links.h). Its head is that of version
- * 3, but the checksum at 52 covers only 64 bytes, so that older releases find a version that they do
- * not know, and no damage. Length and checksum of the data include the linked files. The file has
+ * 3, but the checksum at 52 covers only 64 bytes.
+ * Length and checksum of the data include the linked files. The file has
  * the data without them, then their list (link_list.c), and then this tail:
  *
  *     list length u32, crc32c of the data in this file u32,
  *     crc32c of the list, of these 8 bytes, and of the head from offset 64 on u32
  *
  * The file's note (wal/disk/file.c) may hold a struct rguard_recorded: {digest u64, engine version
- * u64, flags u32}. It needs no new version, because older releases never see a note.
+ * u64, flags u32}. A snapshot from before 0.5 has none.
  *
  * A snapshot is valid if and only if all checksums match and the lengths add up to the
  * file. */
@@ -136,8 +136,7 @@ uint64_t rguard__largest_snapshot_file(const struct rguard_storage *st)
     return (uint64_t)largest;
 }
 
-/* Returns the lowest format version that can express @h, so that older releases can read the
- * file. */
+/* Returns the lowest format version that can express @h. */
 static uint32_t version_of(const struct rguard_snapshot_head *h)
 {
     return h->list_bytes != 0                ? WITH_LINKS
@@ -182,14 +181,14 @@ uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s)
     return bytes;
 }
 
+/* Release 0.9 puts a record into a backup only if it has the second flag, which is never read here. */
 enum { RECORDED_IS_KNOWN = 1, RECORDED_IN_BACKUPS = 2 };
 static_assert(RGUARD_RECORDED_BYTES == 8 + 8 + 4, "size of a record");
 
 void rguard__recorded_put(uint8_t p[RGUARD_RECORDED_BYTES], const struct rguard_recorded *r)
 {
     rguard__put32(rguard__put64(rguard__put64(p, r->digest), r->version),
-                  (r->is_known ? (uint32_t)RECORDED_IS_KNOWN : 0u) |
-                      (r->in_backups ? (uint32_t)RECORDED_IN_BACKUPS : 0u));
+                  r->is_known ? RECORDED_IS_KNOWN | RECORDED_IN_BACKUPS : 0);
 }
 
 struct rguard_recorded rguard__recorded_get(const uint8_t p[RGUARD_RECORDED_BYTES])
@@ -197,8 +196,7 @@ struct rguard_recorded rguard__recorded_get(const uint8_t p[RGUARD_RECORDED_BYTE
     const uint32_t flags = rguard__get32(p + 16);
     return (struct rguard_recorded){.digest = rguard__get64(p),
                                     .version = rguard__get64(p + 8),
-                                    .is_known = (flags & RECORDED_IS_KNOWN) != 0,
-                                    .in_backups = (flags & RECORDED_IN_BACKUPS) != 0};
+                                    .is_known = (flags & RECORDED_IS_KNOWN) != 0};
 }
 
 /* ---- writing --------------------------------------------------------------------------------- */

@@ -192,8 +192,6 @@ struct rguard_recorded
 {
     uint64_t digest, version; /* These are engine.digest() and engine.version of its maker. */
     bool is_known;            /* False if the snapshot records nothing. */
-    /* True if backups and bundles are to have the record too. Releases up to 0.4 cannot read those. */
-    bool in_backups;
 };
 
 #define RGUARD_RECORDED_BYTES RGUARD_NOTE_BYTES
@@ -484,7 +482,7 @@ bool rguard__snapshot_reclaim_space(struct rguard_storage *st, uint64_t index, u
 /* Counts newly applied entries, drops a few old ones from memory, and returns true if the log has
  * grown enough for a snapshot. Call it in each loop step. */
 bool rguard__compaction_step(struct rguard_storage *st);
-/* Tells whether the log has grown enough if its padding is counted, as the defaults of 0.6 do. */
+/* Tells whether the log has grown enough if its padding is counted. */
 bool rguard__log_fills_budget(const struct rguard_storage *st);
 /* Tells whether a snapshot with linked files may be being read, as by a backup. */
 bool rguard__snapshot_is_pinned(const struct rguard_storage *st);

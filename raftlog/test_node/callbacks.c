@@ -27,8 +27,7 @@
 #define GUILTY         "guilty"
 #define THREAD_POLL_US 50000u
 
-/* failpoints/matrix/member.py maps the same file. The tool writes the two times and @left. A program that was
- * linked with the test library of 0.8 demands this size, and leaves @database zero. */
+/* failpoints/matrix/member.py maps the same file. The tool writes the two times and @left. */
 static struct shared
 {
     uint64_t apply_timeout_ms, slow_ms;

@@ -19,12 +19,10 @@ static void must(int rc, const char *what)
 
 bool rguard__test_copy_sized(void *to, size_t size, const void *from)
 {
-    const size_t given = from != NULL ? *(const size_t *)from : 0;
-    if (given <= 2 * sizeof(size_t) || given > size) {
+    if (from == NULL || *(const size_t *)from != size) {
         return false;
     }
-    memcpy(to, from, given);
-    memcpy(to, &size, sizeof size);
+    memcpy(to, from, size);
     return true;
 }
 

@@ -111,6 +111,9 @@ static const struct rguard_trouble rows[] = {
      "that is lost, start it on a new one, with --founding never."},
     {"other_cluster", LASTS, CRITICAL, "A node of another cluster takes this one for a member.",
      TWO_CLUSTERS},
+    {"old_release", LASTS, CRITICAL, "A member runs a release before 0.9, and is refused.",
+     "Upgrade through 0.9, one member at a time. Or stop all members, and then start the new "
+     "release on each. Keep every directory as it is."},
     {"other_peers", LASTS, CRITICAL,
      "Two founders have different lists of peers, and refuse each other.",
      "Restart the node whose list is wrong, with the same peers as the others. If it has voted "
@@ -163,8 +166,7 @@ static const struct rguard_trouble rows[] = {
     {"new_commands_fail", LASTS, WARNING,
      "The leader refuses commands, because a member's engine is too old for them.",
      "Upgrade that member to the newer engine and start it, or remove it."},
-    {"versions_differ", ASKED, INFO,
-     "The members differ in their releases, defaults or engine versions.",
+    {"versions_differ", ASKED, INFO, "The members differ in their releases or engine versions.",
      "Finish the upgrade, one member at a time."},
     {"options_differ", ASKED, INFO,
      "The members differ in election_ms, heartbeat_ms, digest_every or on_repeat.",
@@ -203,7 +205,7 @@ static const struct rguard_trouble rows[] = {
      "Restart the member with the newer engine; its log is intact."},
     {"withholds", LASTS, WARNING,
      "The leader holds data back from a member that is too old for it.",
-     "Restart that member with the newer engine or release; it then catches up."},
+     "Restart that member with the newer engine; it then catches up."},
     {"snapshot_fails", LASTS, WARNING, "The member's last snapshot has failed.",
      "Fix the engine if the error is its own. Otherwise check the space, the owner and the mode "
      "of {dir}. Until a snapshot is stored, the log grows." AFTER_A_BUG},
@@ -344,8 +346,6 @@ static const struct rguard_trouble rows[] = {
      "Check the address after --join, and read the leader's log."},
     {"removed", LASTS, INFO, "The node is not a member of the cluster.",
      "Stop it, or make it a member:\n  {member} add {id} {address}"},
-    {"old_release", ASKED, INFO, "The member runs a release that reports no status.",
-     "Upgrade it."},
     {"not_a_member", ASKED, INFO, "No member answers at an address that was given.",
      "Check the address. It must be a peer port, not a port for clients."},
     {"slow_network", ASKED, INFO, "A round trip to a member takes long.",

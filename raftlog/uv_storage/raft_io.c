@@ -133,11 +133,9 @@ static void io_close(struct raft_io *io, raft_io_close_cb cb)
 
 static int check_heap(struct raft_io *io)
 {
-    const char *other;
-    (void)rguard__heap(&other);
-    return other == NULL
-               ? 0
-               : rguard__fail(io->errmsg, sizeof io->errmsg, -EINVAL, RGUARD__HEAP_MISFITS, other);
+    bool misfits;
+    (void)rguard__heap(&misfits);
+    return misfits ? rguard__fail(io->errmsg, sizeof io->errmsg, -EINVAL, RGUARD__HEAP_MISFITS) : 0;
 }
 
 int rguard__uv_storage_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,

@@ -43,15 +43,13 @@
 #define RGUARD_FILE_MITIGATIONS "mitigations"
 /* This file holds the report of the last fatal fault. */
 #define RGUARD_FILE_CRASH "crash"
-/* This file is allocated in advance, and takes that report if the disk is full (guard/violation/crash.c). Its name
- * begins as that of a marker does, so that releases 0.7 and 0.8 accept it in a directory without a log. */
+/* This file is allocated in advance, and takes that report if the disk is full (guard/violation/crash.c). */
 #define RGUARD_FILE_CRASH_SPARE "kept-crash"
 /* This file counts the ends of the process in the engine's callbacks (guard/fault/ends.h). */
 #define RGUARD_FILE_ENDS "ends"
-/* This file has the history of troubles (raftlog/trouble/record.h). Its name begins as that of a marker
- * does, so that release 0.7 takes a directory with only this file for empty. */
+/* This file has the history of troubles (raftlog/trouble/record.h). */
 #define RGUARD_FILE_HISTORY "kept-history"
-/* Releases 0.4 to 0.7 count kills in this file. That is about another build, and so is not read. */
+/* A directory from 0.4 to 0.7 may have this count of kills. It is about another build, and so is not read. */
 #define RGUARD_FILE_KILLS "applying"
 /* This file holds what disk repair must remember across restarts, such as recent re-syncs. */
 #define RGUARD_FILE_REPAIR_STATE "healing"
@@ -130,8 +128,7 @@
 /* "kept-<step>" says that the engine's state on disk was kept after a fault outside the engine
  * (raftlog/replica/recovery/database.c). */
 #define RGUARD_MARKER_KEPT "kept"
-/* Only release 0.7 writes and reads "room-<index>", the log entry from which it keeps realloc() from
- * moving the heap blocks of a known bug. */
+/* A directory from 0.7 may have "room-<index>". It is never read, but must not be taken for a stranger's file. */
 #define RGUARD_MARKER_ROOM "room"
 /* "oversized-<index>" says that no snapshot has been stored since the one at this index found no space
  * (raftlog/storage/backoff.h). */

@@ -3,7 +3,7 @@
  *
  *     +-- contents, any length --+-- zeros --+-- trailer: magic, CRC, length --+   whole blocks
  *
- * The last zeros may give way to a note with its own CRC. Releases up to 0.4 do not look there.
+ * The last zeros may give way to a note with its own CRC.
  *
  * Invariant: a file that has its final name is complete. It is written as "tmp-<name>" and renamed
  * when it is durable.

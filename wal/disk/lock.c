@@ -2,8 +2,7 @@
 /* The lock that lets only one process write to a log's directory.
  *
  * Invariant: a writer holds two flock() locks. One is on the directory itself, which nobody
- * removes. The other is on the file `lock` in it: the first releases look only at that file, but
- * operators may delete it as stale.
+ * removes. The other is on the file `lock` in it, which operators may delete as stale.
  *
  * The locks end with the process that holds them. They belong to open files, which a forked child
  * shares. So a child closes its copies first of all, and does not keep others out if it outlives

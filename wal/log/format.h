@@ -34,7 +34,7 @@
  * A reused segment is an old file that has not been zeroed. Its fingerprint table says what each
  * sector held when the file became this segment, and a sector that still matches is stale. A sector
  * is blank if it is zero or stale, and recovery treats all blank sectors alike. The header of a
- * reused segment has version 3, which releases 0.1 and 0.2 refuse. A clean close zeroes the stale
+ * reused segment has version 3. A clean close zeroes the stale
  * sectors and the table, and gives the header version 2.
  *
  * A batch is valid if and only if
@@ -67,8 +67,7 @@
  * so that a program can tell "of another release" from "damaged".
  *
  * Metadata has version 2 until it holds member state (struct rguard_wal_member), and 3 from then
- * on: a release that knows nothing of clusters would vote where it must not, and refuses version
- * 3. */
+ * on. */
 
 static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the host's byte order");
 
@@ -249,8 +248,8 @@ struct wal_meta
 #define WAL_META_BYTES (WAL_META_SLOTS * WAL_BLOCK)
 
 /* A high-water mark says how far the log was durable (high_water.c). Marks are written alternately
- * to two blocks after the slots of the file `meta`. Releases 0.1 and 0.2 neither write nor read
- * them. */
+ * to two blocks after the slots of the file `meta`. A file from before 0.3
+ * lacks them. */
 struct wal_high_water_mark
 {
     uint64_t magic;

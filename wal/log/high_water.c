@@ -12,7 +12,7 @@
  *
  * A mark counts only while the metadata has the generation that the mark names. Every later
  * generation has an acked_lsn that is at least as high, unless the log was cut on purpose. So a cut
- * invalidates the mark, also when it is made by a release that knows nothing of marks.
+ * invalidates the mark.
  *
  * Invariant: a mark never names an LSN that is not durable, so no crash puts it above the log. */
 #include "guard/support/testing.h"
@@ -118,7 +118,7 @@ static void on_written(void *user, int status)
     RGUARD_ASSERT(m->running);
     m->running = m->blocks_batches = false;
     if (status != 0) {
-        /* The file of an older release has no blocks for marks, and the disk may be full. A new
+        /* A file from before 0.3 has no blocks for marks, and the disk may be full. A new
          * generation of the metadata proves as much as a mark, and its blocks exist. */
         (void)rguard__wal_high_water_sync(w);
         m->has_failed |= status == -EIO;

@@ -150,8 +150,8 @@ static int repair_copies(rguard_wal *w, const struct wal_scan *s)
 }
 
 /* The caller counts every record that it finds as acknowledged, so the high-water mark has to cover
- * them. A crash, or an older release that writes no high-water marks, may have left it in an
- * earlier segment. */
+ * them. It may lie in an earlier segment after a crash, or in a log from before 0.3, which has no
+ * high-water marks. */
 static int adopt_high_water(rguard_wal *w, const struct wal_scan *s)
 {
     const struct wal_batch_header *last = changes_the_log(&w->last) ? &w->last : &w->last_prev;
@@ -346,8 +346,7 @@ static int allocate_buffers(rguard_wal *w)
 
 /* ---- closing ---- */
 
-/* Leaves no reused segment, so that releases 0.1 and 0.2 can open the directory, and no stale bytes
- * of compacted records. */
+/* Leaves no reused segment, and so no stale bytes of compacted records. */
 static int zero_all_stale(rguard_wal *w)
 {
     int rc = 0;
@@ -456,7 +455,7 @@ void rguard__wal_release(rguard_wal *w)
 #define DEFAULT_RECORD  (8u * 1024u * 1024u)
 #define DEFAULT_MARK_MS 20u
 
-/* Returns true if @size can be that of a struct of this, an earlier or a later release. A size of 0
+/* Returns true if @size can be that of a struct. A size of 0
  * was forgotten, and is refused because all other fields would be ignored silently. */
 static bool plausible_size(size_t size)
 {
@@ -468,13 +467,13 @@ int rguard__wal_resolve(const struct rguard_wal_options *in, struct rguard_wal_o
 {
     char why[128];
     memset(out, 0, sizeof *out);
-    if (in != NULL && !plausible_size(in->size)) {
+    if (in != NULL && (in->size < sizeof *in || !plausible_size(in->size))) {
         (void)snprintf(why, sizeof why,
                        "options.size is %zu, not sizeof(struct rguard_wal_options)", in->size);
         return rguard__wal_explain(report, -EINVAL, why);
     }
     if (in != NULL) {
-        memcpy(out, in, in->size < sizeof *out ? in->size : sizeof *out);
+        *out = *in;
     }
     out->size = sizeof *out;
     out->segment_bytes = out->segment_bytes == 0 ? DEFAULT_SEGMENT : out->segment_bytes;

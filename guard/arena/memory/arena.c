@@ -60,15 +60,13 @@ int rguard__memory_init(void)
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
-/* Copies the caller's options to @o, with 0 for fields that an older struct lacks. It then
- * validates them and fills in the defaults. */
+/* Copies the caller's options to @o, validates them, and fills in the defaults. */
 static int read_options(const struct rguard_arena_options *given, struct rguard_arena_options *o)
 {
-    memset(o, 0, sizeof *o);
-    if (given == NULL || given->size < offsetof(struct rguard_arena_options, sample_every)) {
+    if (given == NULL || given->size < sizeof *given) {
         return -EINVAL;
     }
-    memcpy(o, given, rguard__min(given->size, sizeof *o));
+    *o = *given;
     if (o->bytes == 0 || o->bytes > RGUARD__BODY_MAX || o->slots < RGUARD_SLOTS_PACKED ||
         o->slots > RGUARD_SLOTS_QUARANTINED || o->seal < RGUARD_SEAL_CANARY ||
         o->seal > RGUARD_SEAL_AUDIT ||

@@ -76,7 +76,7 @@ __attribute__((constructor)) static void start(void)
     if (heap == NULL) {
         dprintf(STDERR_FILENO,
                 "raftguard: this code is compiled with checks, but finds no guarded "
-                "heap of release 0.5 or later: nothing is checked\n");
+                "heap: nothing is checked\n");
     } else if (!heap->begin()) {
         refuse("there is not enough memory");
     }

@@ -13,7 +13,7 @@
 /* A status reply has room to describe this many tolerated bugs, and as many that are survived. */
 #define RGUARD_NAMED_BUGS 4u
 
-/* A replica has this mode in options.on_repeat if it takes the default of RGUARD_DEFAULTS_0_7. It works as
+/* A replica has this mode in options.on_repeat by default, on the guarded heap. It works as
  * RGUARD_REPEAT_REJECT for an entry that is to blame (reject.c), and else as RGUARD_REPEAT_TOLERATE. */
 #define RGUARD__REPEAT_REJECT_DEADLY (RGUARD_REPEAT_REJECT + 1u)
 

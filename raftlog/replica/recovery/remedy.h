@@ -53,7 +53,7 @@ enum rguard_ground {
     RGUARD_HAS_EVIDENCE = 1 << 0,
     /* The state has not served since the process began. */
     RGUARD_SERVES_NOBODY = 1 << 1,
-    /* No peer's release can send a state to a member that keeps its log. */
+    /* An earlier process has waited in vain for a peer's state. */
     RGUARD_CANNOT_FETCH = 1 << 2,
     /* The other voters that are connected are a majority. */
     RGUARD_OTHERS_ARE_CONNECTED = 1 << 3,

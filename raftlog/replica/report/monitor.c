@@ -137,8 +137,8 @@ static void watch_symptoms(rguard_replica *rep)
 }
 
 /* A follower also answers the heartbeats that it shows to its own libraft, as for each slice that it
- * applies (catch_up.c). Those answers say nothing about the network. A member of release 0.4 or
- * earlier does not count them, so none of its further answers does. */
+ * applies (catch_up.c). Those answers say nothing about the network. Until it has said how
+ * many there were, none of its further answers counts. */
 static void end_sample(struct rguard_peer_state *c)
 {
     const struct rguard_exchange *e = &c->exchange;

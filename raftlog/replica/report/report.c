@@ -51,14 +51,12 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
 {
     const struct raft *r = rep->raft;
     const struct rguard_replica_options *opt = &rep->node.opt;
-    size_t size = out->size < sizeof *out ? out->size : sizeof *out;
-    /* A program of an earlier release has a shorter struct, but none that ends before this field. */
-    if (size < offsetof(struct rguard_replica_info, cluster)) {
+    if (out->size < sizeof *out) {
         return -EINVAL;
     }
     uint64_t leader = rguard__known_leader(rep);
     struct rguard_replica_info info = {
-        .size = size,
+        .size = sizeof info,
         .role = rguard__public_role(rep),
         .ladder = rep->node.state.recovery,
         .term = rguard__term(r),
@@ -81,7 +79,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .cluster = rep->node.member.cluster,
         .standing = rguard__standing(rep),
         .state = rguard__state_word(rep),
-        .defaults = opt->defaults,
+        .defaults = RGUARD_DEFAULTS_0_9,
         .strangers = rep->peers.refusals,
         .blocked_index = rep->blocked.why != RGUARD_BLOCK_NONE ? rep->blocked.index : 0,
         .rejected = rep->blocked.rejected,
@@ -95,7 +93,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
             info.leader_announce = rep->node.net->announced(rep->node.channel, leader);
         }
     }
-    memcpy(out, &info, size);
+    *out = info;
     return 0;
 }
 

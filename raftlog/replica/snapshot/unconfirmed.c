@@ -3,7 +3,7 @@
  *
  * Invariant: where digests are compared, a snapshot is sent only if its digest was computed twice at
  * its entry: here, and either by a peer (protocol/confirmation.c) or by a replay from a confirmed
- * snapshot. A snapshot of a founding, a restore, a sole voter or an earlier release counts as
+ * snapshot. A snapshot of a founding, a restore, a sole voter or a directory from 0.1 counts as
  * confirmed unless it is withheld. So does that of the only member with a usable state, since nobody else could
  * ever compute it, and a reload here could destroy it.
  *

@@ -87,10 +87,7 @@ static void ask_node(const struct st_options *o, struct st_history *h, struct st
             return;
         }
         if (node->outcome != ST_ANSWERED || node->reply.options == NULL) {
-            SET_ERROR(s, "%s",
-                      node->outcome != ST_ANSWERED
-                          ? node->why
-                          : "it is busy or closing, or its release keeps none");
+            SET_ERROR(s, "%s", node->outcome != ST_ANSWERED ? node->why : "it is busy or closing");
             return;
         }
         snprintf(s->options, sizeof s->options, "%s", node->reply.options);

@@ -52,21 +52,13 @@ int st_complain_of_silence(const struct st_options *o, const struct st_survey *s
             advice =
                 "if they have just started, wait until they have loaded their state; otherwise "
                 "they are stopped or stuck, or these are not their peer ports";
+        } else if (node->outcome == ST_OLD) {
+            advice = "use the tools of that release, or upgrade the members";
         } else if (node->outcome == ST_REFUSED) {
             advice = "give the members' peer ports, and their --key-file or certificates";
         }
     }
     return st_complain(o, ST_EXIT_FAILED, "no member has reported", advice);
-}
-
-int st_complain_of_release(const struct st_options *o, const struct st_member *m)
-{
-    char why[160];
-    snprintf(why, sizeof why,
-             "member %" PRIu64
-             " (%s) runs release %s, which does not know this request: upgrade it",
-             m->id, m->role, m->release[0] != '\0' ? m->release : "0.1 or 0.2");
-    return st_complain(o, ST_EXIT_REFUSED, "refused", why);
 }
 
 /* ---- the table ------------------------------------------------------------------------------- */

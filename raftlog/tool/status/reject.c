@@ -74,12 +74,9 @@ int st_reject(struct st_operation *op)
     if (op->diagnosis.leader == NULL) {
         return st_wait_for(op, "the cluster has no leader");
     }
-    if (op->diagnosis.leader->is_hidden) {
-        return st_wait_for(op, "the leader does not answer");
-    }
     const struct st_reply *leader = op->diagnosis.leader->reply;
     if (leader == NULL) {
-        return st_complain_of_release(o, op->diagnosis.leader);
+        return st_wait_for(op, "the leader does not answer");
     }
     if (op->sent && leader->applied >= o->index && leader->blocked != o->index) {
         if (blocks_any(op)) {

@@ -60,9 +60,8 @@ static int ask_member(struct st_operation *op, const struct st_member *m)
     const char *said;
     char who[64];
     snprintf(who, sizeof who, "no snapshot of member %" PRIu64, m->id);
-    if (m->reply != NULL ? m->reply->changing == UINT64_MAX && strcmp(m->state, "closing") != 0
-                         : strcmp(m->state, "old") == 0) {
-        return st_complain_of_release(op->o, m);
+    if (strcmp(m->state, "old") == 0) {
+        return st_complain(op->o, ST_EXIT_REFUSED, who, "it runs a release before 0.9");
     }
     /* An engine may keep its loop busy for as long as it makes the snapshot. */
     if (op->term != 0 && strcmp(m->state, "hung") == 0) {

@@ -82,9 +82,9 @@ struct st_listed
     uint64_t restarts; /* The node has lately seen so many new processes of the member. */
     const char *address;
     bool votes;
-    bool reached;       /* The node is in touch with the member. */
-    bool is_refused;    /* The node has heard from the member, and refuses it. */
-    bool first_release; /* The node knows that the member runs release 0.1. */
+    bool reached;    /* The node is in touch with the member. */
+    bool is_refused; /* The node has heard from the member, and refuses it. */
+    bool is_old;     /* The node refuses the member for its release. */
 };
 
 /* A node reports a trouble or a note like this. @group is 0 unless a host names one of its own. */
@@ -99,9 +99,6 @@ struct st_line
 struct st_reply
 {
     char text[RGUARD_QUERY_BYTES + 1];
-    /* True for the reply of release 0.2, which has only the cluster, the last index, the members,
-     * and perhaps the role of leader. */
-    bool is_old;
     const char *release, *role, *state, *dir;
     const char *bundle; /* This is the path of the node's last bundle. */
     const char *error;  /* The node has refused the request for this reason. */
@@ -113,17 +110,17 @@ struct st_reply
     uint64_t violation_age;
     const char *violation_kind, *violation;
     /* These say why the node is not ready, and why a leader takes no writes. Each is empty if all is well,
-     * and NULL before release 0.8. With @counts 1 the node is ready, and has space. */
+     * and NULL if the reply lacks it. With @counts 1 the node is ready, and has space. */
     const char *unready, *no_writes;
     uint64_t counts;
     uint64_t
         failing; /* This entry has failed in earlier processes, and does not block this one yet. */
-    /* These are options.defaults and engine.version, or UINT64_MAX before release 0.8. */
+    /* These are the number of the defaults and engine.version, or UINT64_MAX if the reply lacks them. */
     uint64_t defaults, engine;
-    /* These options should be the same on all members. The text is NULL before release 0.8. */
+    /* These options should be the same on all members. The text is NULL if the reply lacks it. */
     const char *common;
     uint64_t outdated; /* A leader refuses newer commands because of the member with this id. */
-    /* In a tie this is 0 if all the node's snapshots are confirmed, and UINT64_MAX before release 0.8. */
+    /* In a tie this is 0 if all the node's snapshots are confirmed. Outside one it is UINT64_MAX. */
     uint64_t unconfirmed;
     /* A stand-in (net/stand_in.h) says for how long the loop has been held, and what it is doing. The rest
      * of its reply is old. */
@@ -132,7 +129,7 @@ struct st_reply
     /* A transfer or a repair has @done of @total, which @unit names. */
     uint64_t done, total;
     const char *unit;
-    /* This is 1 while a membership change is under way, and UINT64_MAX before release 0.4. The last
+    /* This is 1 while a membership change is under way, and UINT64_MAX if the reply lacks it. The last
      * change has failed for this cause. */
     uint64_t changing;
     const char *cause;
@@ -148,8 +145,10 @@ struct st_reply
     unsigned n_records;
 };
 
-/* Parses the body of a reply. Returns false if it is neither a status nor a list of members. */
+/* Parses the body of a reply. Returns false if it is no status. */
 bool st_reply_parse(const uint8_t *bytes, size_t len, struct st_reply *out);
+/* Tells whether @reply comes from a release before 0.9. */
+bool st_is_old(const struct st_reply *reply);
 /* Returns what @reply lists about the member @id, or NULL. */
 const struct st_listed *st_listed(const struct st_reply *reply, uint64_t id);
 /* Returns true if @reply, which may be NULL, has a trouble or note with this @code. */
@@ -161,11 +160,11 @@ bool st_number(const char *text, uint64_t *out);
 
 enum st_outcome {
     ST_ANSWERED,
-    ST_DOWN,      /* Nothing has accepted the connection. */
-    ST_SILENT,    /* The connection was accepted, but no reply has come in time. */
-    ST_HUNG_UP,   /* The connection was closed without a reply. */
-    ST_NOT_ASKED, /* Another node has said that this one runs release 0.1. */
-    ST_REFUSED    /* The authentication has failed, or the reply is of no use. */
+    ST_DOWN,    /* Nothing has accepted the connection. */
+    ST_SILENT,  /* The connection was accepted, but no reply has come in time. */
+    ST_HUNG_UP, /* The connection was closed without a reply. */
+    ST_OLD,     /* The reply is of a release before 0.9, and is not used. */
+    ST_REFUSED  /* The authentication has failed, or the reply is of no use. */
 };
 
 /* This is what has come of asking one address. */
@@ -268,8 +267,6 @@ void st_print_escaped(FILE *to, const char *text);
 int st_complain(const struct st_options *o, int code, const char *what, const char *why);
 /* Says on standard error why no node of @survey has answered, and returns ST_EXIT_FAILED. */
 int st_complain_of_silence(const struct st_options *o, const struct st_survey *survey);
-/* Says on standard error that @m is too old for the command, and returns ST_EXIT_REFUSED. */
-int st_complain_of_release(const struct st_options *o, const struct st_member *m);
 
 /* ---- operation.c ----------------------------------------------------------------------------- */
 
