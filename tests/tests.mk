@@ -151,9 +151,8 @@ $(RELEASES): release-%: $(BUILD)/has-check
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
     $(call needed_by,test_bench_cluster,$(B)/bin/example-sqlite-glibc) \
     $(call needed_by,test_released_programs,$(B)/raftguard-rocksdb.pc $(B)/raftguard-failpoints.pc) \
-    $(call needed_by,test_release test_upgrade test_upgrade_engines test_service_linear test_identity test_status test_member_tool \
-    test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer test_damage_reports \
-    test_history test_many_replicas test_upgrade_rocksdb test_released_programs,releases)
+    $(call needed_by,test_release test_released_programs test_upgrade test_upgrade_engines test_upgrade_rocksdb \
+    test_older_blocks test_readiness test_service_linear test_sqlite test_succession test_survive,releases)
 
 # ---- running them
 

@@ -16,6 +16,7 @@ STRUCTS = {"replica": ["REPLICA_BYTES", "ENGINE_BYTES"], "host": ["HOST_BYTES"],
            "main": ["PROGRAM_BYTES", "ENGINE_BYTES"]}
 MAIN = r"""
 #include <raftguard/host.h>
+#include <raftguard/service.h>
 #include <uv.h>
 
 static size_t number(const char *name)
