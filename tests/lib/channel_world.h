@@ -25,7 +25,7 @@
 #define MAX_FRAME 4096u
 #define HELLO     16u
 #define SOME_TYPE 4u
-#define NONCE(id) (0xabc000u + (id))
+#define NONCE(id) (0xabc000u + 2 * (id))
 
 struct node
 {

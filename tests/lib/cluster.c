@@ -258,7 +258,6 @@ void cluster_up(struct cluster *c, unsigned i)
         node->engine.engine.thaw = engine_thaw;
     }
     struct rguard_replica_options o = {.size = sizeof o,
-                                       .defaults = fixture_defaults(),
                                        .raft = &node->raft,
                                        .loop = &c->loop,
                                        .dir = node->dir,
@@ -286,7 +285,6 @@ void cluster_up(struct cluster *c, unsigned i)
 struct rguard_host_options cluster_host_options(struct test_node *node)
 {
     return (struct rguard_host_options){.size = sizeof(struct rguard_host_options),
-                                        .defaults = fixture_defaults(),
                                         .loop = &node->loop,
                                         .dir = node->dir,
                                         .id = id_of(node),

@@ -6,8 +6,6 @@
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
-#include "defaults.h"
-
 /* This is the harness for real replicas inside a test's process. It runs up to five nodes, on
  * loopback and in a temporary directory. libraft, the log, sockets, arenas and the fault handler
  * are all real. A node is one of two things:

@@ -99,8 +99,7 @@ static inline void host_up(struct test_node *node)
     for (unsigned g = 0; g < t.groups; g++) {
         cluster_start(
             node, &node->groups[g + 1],
-            (struct rguard_replica_options){.defaults = fixture_defaults(),
-                                            .host = node->host,
+            (struct rguard_replica_options){.host = node->host,
                                             .group = g + 1,
                                             .peers = c.peers,
                                             .n_peers = NODES,

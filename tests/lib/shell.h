@@ -17,15 +17,14 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "defaults.h"
 #include "fake_channel.h"
 #include "sh.h"
 
 #define SHELL_SERVERS  5
 #define SHELL_ENTRIES  64
 #define SHELL_ELECTION 300u
-/* An odd nonce means release 0.1, so no handshake is needed. */
-#define SHELL_NONCE(id) (0x1001u + 2 * (id))
+/* A boot nonce is even. */
+#define SHELL_NONCE(id) (0x1000u + 2 * (id))
 
 struct shell
 {
@@ -73,8 +72,25 @@ static inline void shell_log(void *user, int level, const char *line)
     }
 }
 
-/* Makes @s the node @id of @n voters, a follower in term 2 on a fake channel. */
-static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
+/* Connects @peer with the boot @nonce, as if its handshake had shown it to be of this cluster.
+ * Returns its record. */
+static inline struct rguard_peer_state *shell_meet(struct shell *s, uint64_t peer, uint64_t nonce)
+{
+    for (unsigned i = 0; i < s->net.n_peers; i++) {
+        if (s->net.peers[i].id == peer) {
+            s->net.peers[i].nonce = nonce;
+        }
+    }
+    struct rguard_peer_state *c = rguard__peer_record(&s->rep.peers, peer);
+    c->boot.serial = 1;
+    c->boot.status = RGUARD_PEER_SAME_CLUSTER;
+    c->handshake = (struct rguard_handshake){.release = RGUARD_THIS_RELEASE};
+    return c;
+}
+
+/* Makes @s the node @id of @n voters, a follower in term 2 on a fake channel. The others are
+ * connected, but have sent no handshake yet. */
+static inline void shell_init_unmet(struct shell *s, uint64_t id, unsigned n)
 {
     memset(s, 0, sizeof *s);
     fake_channel_init(&s->net);
@@ -103,7 +119,6 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->rep.node.net = s->net.base.ops;
     s->rep.node.nonce = SHELL_NONCE(id);
     s->rep.node.opt.id = id;
-    s->rep.node.opt.defaults = fixture_defaults();
     s->rep.node.opt.election_ms = SHELL_ELECTION;
     s->rep.node.opt.heartbeat_ms = 30;
     s->rep.node.opt.log = shell_log;
@@ -117,21 +132,15 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->rep.loop.depth = 1;
 }
 
-/* Connects @peer with the boot @nonce, as if its handshake had shown it to be of this cluster and to
- * have the capabilities @can. Returns its record. */
-static inline struct rguard_peer_state *shell_meet(struct shell *s, uint64_t peer, uint64_t nonce,
-                                                   uint64_t can)
+/* Works like shell_init_unmet(), and meets all the others. */
+static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
 {
-    for (unsigned i = 0; i < s->net.n_peers; i++) {
-        if (s->net.peers[i].id == peer) {
-            s->net.peers[i].nonce = nonce;
+    shell_init_unmet(s, id, n);
+    for (uint64_t peer = 1; peer <= n; peer++) {
+        if (peer != id) {
+            shell_meet(s, peer, SHELL_NONCE(peer));
         }
     }
-    struct rguard_peer_state *c = rguard__peer_record(&s->rep.peers, peer);
-    c->boot.serial = 1;
-    c->boot.status = RGUARD_PEER_SAME_CLUSTER;
-    c->handshake = (struct rguard_handshake){.can = can};
-    return c;
 }
 
 /* Gives the replica a real log, and a place for snapshots, in @dir. */

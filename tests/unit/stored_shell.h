@@ -4,14 +4,13 @@
 
 /* This is one shell (shell.h) with a data directory, for tests of what a process leaves to the next.
  * It is node 1, and follows node 2 unless it is alone. Its log has ENTRIES committed entries of TERM.
- * Its peers are connected, and have all capabilities. */
+ * Its peers are connected, and have sent their handshakes. */
 #include "raftlog/storage/repair.h"
 #include "shell.h"
 #include "unit.h"
 
 enum { TERM = 2, ENTRIES = 9 };
 
-#define ALL_CAPABILITIES ((UINT64_C(1) << RGUARD_CAN_VERSION_SHIFT) - 1)
 #define FOR_EACH_ROW(item, array) \
     for (typeof(&(array)[0]) item = (array); item < (array) + sizeof(array) / sizeof *item; item++)
 
@@ -46,10 +45,10 @@ static inline bool ends_process(void (*act)(rguard_replica *rep))
     return false;
 }
 
-/* Connects @peer anew, as a process that has the capabilities @can. */
-static inline void meet(uint64_t peer, uint64_t can)
+/* Connects @peer anew. */
+static inline void meet(uint64_t peer)
 {
-    shell_meet(&s, peer, 2 * peer, can)->boot.nonce = 2 * peer;
+    shell_meet(&s, peer, 2 * peer)->boot.nonce = 2 * peer;
 }
 
 static inline void disconnect(uint64_t peer)
@@ -73,7 +72,7 @@ static inline void stored_open(void)
     shell_open(&s, stored.dir, "sync");
     assert_int_equal(rguard__markers_load(&rep->node), 0);
     for (unsigned id = 2; id <= stored.voters; id++) {
-        meet(id, ALL_CAPABILITIES);
+        meet(id);
     }
     for (unsigned i = 0; i < ENTRIES; i++) {
         shell_append(&s, TERM, true);
