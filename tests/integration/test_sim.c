@@ -11,7 +11,6 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "defaults.h"
 #include "sim_run.h"
 
 /* Runs a shell command in which $SIM is the simulator; its exit code. */
@@ -81,15 +80,12 @@ TEST(a_run_is_limited_in_events)
     green("$SIM --calm --seed 1 --events 1000000");
 }
 
-TEST(as_shipped_replaces_only_the_defaults_and_the_timing)
+TEST(as_shipped_replaces_only_the_timing)
 {
-    sh_exited(shell("",
-                    "P=\"$SIM --print --schedule tests/sim/schedules/d16.sched\"; "
-                    "$P --as-shipped | grep -vxF \"$($P)\" | sed 's/^seed .* defaults/defaults/'"),
-              0);
-    char expected[64];
-    (void)snprintf(expected, sizeof expected, "defaults %d\nearly_commits\n", NEWEST_DEFAULTS);
-    assert_string_equal(sh_output, expected);
+    green(
+        "P=\"$SIM --print --schedule tests/sim/schedules/d16.sched\"; "
+        "$P --as-shipped | grep -vxF \"$($P)\"");
+    assert_string_equal(sh_output, "early_commits\n");
 }
 
 TEST(bad_usage)

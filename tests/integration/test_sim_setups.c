@@ -9,7 +9,6 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("slow_voter_delays_election", "no_majority");
     rests_on("queries_wait_for_slow_member", "held_queries");
     rests_on("rot_in_open_view", "latent_damage");
-    rests_on("blocking_reload_fails", "blocking_reload");
     rests_on("only_lost_member_has_applied", "maybe_applied");
     rests_on("each_voter_has_dead_link", "no_better_leader");
     rests_on("slow_preferred_returns", "slow_preferred");
@@ -20,7 +19,6 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("entry_hides_later_one", "maybe_applied");
     rests_on("misuse_without_notice", "unwarned");
     rests_on("both_voters_are_damaged", "two_wrong");
-    rests_on("demoted_leader_stays", "demoted_leader");
     rests_on("dead_link_outlasts_short_timeouts", "unnoticed_cut");
     rests_on("wrong_address_and_damaged_log", "wrong_address");
     rests_on("leader_is_lost_in_promotion", "unfinished_change");
@@ -96,7 +94,6 @@ TEST(a_process_may_end_for_a_fault_that_has_struck_it)
 TEST(a_member_without_a_usable_state)
 {
     found("mismatch_stays", "stateless", SAFETY);
-    found("fill_at_same_entry", "can_fill", LIVENESS);
     found("wrong_state_is_saved", "same_entry", SAFETY);
     found("bad_block_bars_election", "last_resort", LIVENESS);
     seeds_pass("fill_at_same_entry", 4);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Each schedule in tests/sim/schedules/ passes with the seed, the defaults and the timing in its
- * file. With those it once showed a fault. */
+/* Each schedule in tests/sim/schedules/ passes with the seed and the timing in its file. */
 #include "sim_run.h"
 
 static void passes_as_stored(void **state)

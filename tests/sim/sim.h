@@ -184,7 +184,7 @@ struct node
         vtime discarded_at; /* It last did so at this time. */
         bool by_records; /* Peers have every record that the node lacks, so it needs no leader. */
         bool log_is_intact; /* The log is intact, and only the snapshots are damaged. */
-        /* The directory is from release 0.1 and has no cluster id, so it cannot re-sync. */
+        /* The directory has no cluster id yet, so the node cannot re-sync. */
         bool no_cluster_id;
         bool waits;         /* The node starts with RGUARD_TORN_WAIT. */
         uint64_t committed; /* This was the cluster's commit index when the repair began. */
@@ -231,7 +231,6 @@ struct node
     uint64_t diverged_at;
     bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
     bool resync_asked; /* A step has told the present process to re-sync. */
-    vtime reload_ends; /* Its last reload that was excused for blocking ends then. */
     unsigned struck;   /* This counts the memory faults injected so far. */
     /* The last process has left this record of its fault, unless its magic is 0. */
     struct rguard__crash crash;
@@ -245,8 +244,7 @@ struct node
     /* The state may have a tolerated result that no peer could judge. */
     bool unjudged_result;
 
-    /* The following fields describe the data directory and the release that runs on it. */
-    bool old;         /* The node runs release 0.1. */
+    /* The following fields describe the data directory. */
     bool emptied;     /* The node has lost its durable state at some time. */
     uint64_t had;     /* The log reached this index before such a loss. */
     uint64_t foreign; /* The directory holds this many entries of another cluster, or 0. */
@@ -288,8 +286,6 @@ struct node
     bool has_led;                  /* The node has led since its last start. */
     vtime leads_since;             /* It has last been elected at this time. */
     uint64_t backlog_when_elected; /* It then had yet to apply so many committed entries. */
-    bool
-        has_heard_founder; /* A frame of node 1 has reached it in this run, while its log was empty. */
     uint64_t skipped_to;  /* This is the index of the last snapshot that the node has loaded. */
     uint64_t wrong_since; /* The state has been wrong since this entry; 0 means it is right. */
     vtime wrong_from;     /* A majority has been able to see the error since this time, or 0. */
@@ -628,13 +624,13 @@ struct world
     unsigned preferences;  /* A leader has handed over to a preferred member so often. */
     unsigned
         alarms; /* The nodes have logged so many errors, and their processes have ended so often. */
-    bool is_ending;      /* The callers of the progress phase make no further call. */
-    bool is_mistyped;    /* The operator has mistyped some node's list of peers. */
-    bool changing;       /* A membership change is under way. */
-    bool lost;           /* More directories were lost than the cluster can tolerate. */
-    bool empty_majority; /* A majority has been empty, and may bootstrap a second cluster. */
-    bool mixed;          /* Some node has run release 0.1, which cannot end a member's recovery. */
-    bool errs;           /* Some node may have applied an entry wrongly. */
+    bool is_ending;        /* The callers of the progress phase make no further call. */
+    bool is_mistyped;      /* The operator has mistyped some node's list of peers. */
+    bool changing;         /* A membership change is under way. */
+    bool lost;             /* More directories were lost than the cluster can tolerate. */
+    bool empty_majority;   /* A majority has been empty, and may bootstrap a second cluster. */
+    bool began_without_id; /* The first directories had no cluster id. */
+    bool errs;             /* Some node may have applied an entry wrongly. */
     /* The last leader was elected at this time, for this term. */
     vtime elected_at;
     uint64_t elected_term;

@@ -393,16 +393,13 @@ static bool is_blocked_by_tie(const struct node *leader)
     return differ;
 }
 
-/* The manual promises that the cluster rejects a command that keeps failing by itself, if it has no other fault.
- * Before the defaults of 0.9, that holds only for a crash. */
+/* The manual promises that the cluster rejects a command that keeps failing by itself, if it has no other fault. */
 static bool needs_no_operator(const struct world *w)
 {
     const struct bugs *all = &w->bugs;
-    const bool rejects_any = w->schedule->defaults >= RGUARD_DEFAULTS_0_9;
-    bool are_rejected = all->takes_default && w->schedule->defaults >= RGUARD_DEFAULTS_0_7;
+    bool are_rejected = all->takes_default;
     for (const struct bug *b = all->each; b < all->each + all->n; b++) {
-        const bool may_pass = b->kind == BUG_ERROR || b->kind == BUG_TIMEOUT;
-        are_rejected &= b->kind == BUG_FATAL || (may_pass && rejects_any);
+        are_rejected &= b->kind == BUG_FATAL || b->kind == BUG_ERROR || b->kind == BUG_TIMEOUT;
         are_rejected &= b->percent == 100 && !b->counts;
     }
     return are_rejected && !w->has_begun_trials && shared_is_alone(w, STEP_BUG);

@@ -74,7 +74,7 @@ static bool has_lasted_on_all(struct world *w, const struct bug *b)
 }
 
 /* By default the cluster rejects an entry for a timeout, or for an error that the engine returns, only if that has
- * lasted on every member, or the entry has crashed too. Before the defaults of 0.9, only the crash will do. */
+ * lasted on every member, or the entry has crashed too. */
 static void check_unasked(struct world *w, uint64_t index)
 {
     const struct bugs *all = &w->bugs;
@@ -89,7 +89,7 @@ static void check_unasked(struct world *w, uint64_t index)
         if (!all->takes_default || all->asked >= index || may_have_crashed) {
             continue;
         }
-        if (w->schedule->defaults < RGUARD_DEFAULTS_0_9 || !has_lasted_on_all(w, b)) {
+        if (!has_lasted_on_all(w, b)) {
             world_fail(w, RUN_SAFETY, "entry %llu may yet succeed, and is rejected unasked",
                        UINT(index));
         }

@@ -18,7 +18,6 @@ struct channel
     struct node *n;
     struct rguard_channel_config cfg;
     bool peers[MAX_NODES + 1];
-    bool old; /* This end plays release 0.1. */
     uint64_t cluster;
     /* Frames to a peer carry the cluster id on the connection with this number. */
     uint64_t same_cluster[MAX_NODES + 1];
@@ -64,22 +63,6 @@ static struct channel *channel_of(struct rguard_channel *c)
     return (struct channel *)c;
 }
 
-/* ---- release 0.1
- * ------------------------------------------------------------------------------- */
-
-/* Returns true for the frames that release 0.1 does not know, such as the handshake. Peers
- * recognize that release by its odd nonce. */
-static bool is_unknown_to_it(uint16_t type, size_t len)
-{
-    return (type == RGUARD_FRAME_HANDSHAKE && len != 8) || type == RGUARD_FRAME_RECORDS_ASK ||
-           type == RGUARD_FRAME_RECORDS;
-}
-
-static uint64_t nonce_of(const struct channel *c)
-{
-    return c->cfg.nonce | c->old;
-}
-
 /* ---- sending --------------------------------------------------------------------------------- */
 
 static int send_frame(struct channel *c, uint64_t to, uint16_t type, const struct iovec *iov, int n,
@@ -92,7 +75,7 @@ static int send_frame(struct channel *c, uint64_t to, uint16_t type, const struc
     struct rguard_frame frame = {.type = type,
                                  .from = c->cfg.id,
                                  .to = to,
-                                 .nonce = nonce_of(c),
+                                 .nonce = c->cfg.nonce,
                                  .len = len,
                                  .cluster = same_cluster ? c->cluster : 0};
     for (int i = 0; i < n; i++) {
@@ -119,9 +102,6 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
     for (int i = 0; i < n; i++) {
         len += iov[i].iov_len;
     }
-    if (c->old && is_unknown_to_it(type, len)) {
-        return 0;
-    }
     if (!repair_may_send(c->n, to, type, iov) && !guarded_may_ack(c->n)) {
         world_fail(w, RUN_SAFETY, "node %u is %s and sends a message of type %u",
                    (unsigned)c->cfg.id, guarded_state(c->n), type);
@@ -129,7 +109,7 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
     if (len > (type == RAFT_IO_INSTALL_SNAPSHOT ? c->cfg.max_snapshot : c->cfg.max_frame)) {
         return RGUARD_ETOOBIG;
     }
-    oracle_message(c->n, c->old, to, type, iov, n);
+    oracle_message(c->n, to, type, iov, n);
     send_frame(c, to, type, iov, n, len);
     if (fn != NULL) {
         struct sent *s = world_calloc(1, sizeof *s);
@@ -281,9 +261,8 @@ void channel_frame(struct node *n, struct packet *p)
         }
     } else if (x->nonce == 0 || f.from != p->from || f.nonce != x->nonce) {
         reject(n, p, "against its HELLO");
-    } else if (!c->old || !is_unknown_to_it(f.type, f.len)) {
+    } else {
         describe(n->w, &f);
-        n->has_heard_founder |= f.from == 1 && n->promise.last == 0;
         x->delivered_at = n->w->now;
         node_enter(n, frame_in_node, &f);
     }
@@ -307,7 +286,7 @@ static void send_datagram(struct channel *c, uint64_t to, uint16_t type, const v
 static void c_query(struct rguard_channel *base, const char *address, const void *body, size_t len)
 {
     struct channel *c = channel_of(base);
-    for (uint64_t id = 1; id <= c->n->w->n && !c->old; id++) {
+    for (uint64_t id = 1; id <= c->n->w->n; id++) {
         const struct node *to = world_node(c->n->w, id);
         if (strcmp(address, channel_address(to) != NULL ? channel_address(to) : to->address) == 0) {
             send_datagram(c, id, QUERY, body, len);
@@ -323,7 +302,7 @@ static void datagram_in_node(struct node *n, void *arg)
     uint8_t answer[RGUARD_QUERY_BYTES];
     struct rguard_frame f;
     if (rguard__frame_measure(&c->cfg, true, p->bytes, p->len) != (int64_t)p->len ||
-        rguard__frame_open(p->bytes, 0, &f) != 0 || c->old) {
+        rguard__frame_open(p->bytes, 0, &f) != 0) {
         e->handover(e->user, p->bytes, p->len);
     } else if (f.type == ANSWER) {
         e->answer(e->user, f.from, f.body, f.len);
@@ -382,7 +361,7 @@ static void gone_in_node(struct node *n, void *arg)
 void channel_gone(struct node *n, uint64_t peer)
 {
     const struct channel *c = node_up(n) ? n->channel : NULL;
-    if (n->w->refusals && c != NULL && !c->closing && !c->old && c->peers[peer]) {
+    if (n->w->refusals && c != NULL && !c->closing && c->peers[peer]) {
         trace_note(n->w, "gone<%u", (unsigned)peer);
         oracle_gone(n, peer);
         node_enter(n, gone_in_node, &peer);
@@ -573,8 +552,7 @@ static void c_cluster(struct rguard_channel *base, uint64_t id, uint64_t peer)
 static uint64_t c_nonce(struct rguard_channel *base, uint64_t id)
 {
     struct channel *c = channel_of(base);
-    uint64_t nonce = id >= 1 && id <= c->n->w->n ? net_wire(c->n->w, id, c->cfg.id)->nonce : 0;
-    return nonce != 0 ? nonce | c->old : 0;
+    return id >= 1 && id <= c->n->w->n ? net_wire(c->n->w, id, c->cfg.id)->nonce : 0;
 }
 
 /* Checks the nonce of a handover message against the peer's last one, because the end of the
@@ -585,7 +563,7 @@ static bool c_handover_is_from(struct rguard_channel *base, uint64_t id, uint64_
     struct channel *c = channel_of(base);
     (void)head;
     return code == NULL && nonce != 0 && id >= 1 && id <= c->n->w->n &&
-           nonce == (c->old ? c_nonce(base, id) : net_wire(c->n->w, id, c->cfg.id)->last_nonce);
+           nonce == net_wire(c->n->w, id, c->cfg.id)->last_nonce;
 }
 
 static const char *c_announced(struct rguard_channel *base, uint64_t id)
@@ -687,7 +665,6 @@ int channel_open(struct node *n, const struct rguard_channel_config *config,
     struct channel *c = world_calloc(1, sizeof *c);
     c->base.ops = &ops;
     c->n = n;
-    c->old = n->old;
     c->cfg = *config;
     *out = &c->base;
     return 0;

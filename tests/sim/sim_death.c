@@ -41,13 +41,12 @@ static bool disk_was_full(const struct node *n)
     return n->failed.full || sim_disk_room(n->disk) < BLOCK_BYTES;
 }
 
-/* With the defaults of 0.7, a snapshot leaves an engine on disk a quarter of a segment, or an eighth of its state. */
+/* A snapshot leaves an engine on disk a quarter of a segment, or an eighth of its state. */
 static bool has_only_space_for_engine(const struct node *n)
 {
     const struct schedule *s = n->w->schedule;
     const uint64_t kept = MAX(SIM_SEGMENT_BYTES / 4, cost_state_bytes(n->w->cold_bytes) / 8);
-    return s->setup.on_disk && s->defaults >= RGUARD_DEFAULTS_0_7 &&
-           sim_disk_room(n->disk) < kept + cost_state_bytes(n->w->cold_bytes);
+    return s->setup.on_disk && sim_disk_room(n->disk) < kept + cost_state_bytes(n->w->cold_bytes);
 }
 
 /* A node that first asks its peers finishes its start later, and that can fail like any start.
@@ -126,14 +125,6 @@ static bool has_only_wrong_snapshots(const struct node *n)
            has_damaged_state(n);
 }
 
-/* With older defaults, a sole voter that links keeps a state in which a commit has met damage. */
-static bool keeps_only_copy(const struct node *n)
-{
-    const struct schedule *s = n->w->schedule;
-    return s->defaults < RGUARD_DEFAULTS_0_6 && s->setup.link_alone && world_is_sole_voter(n) &&
-           has_damaged_state(n);
-}
-
 static bool has_damaged_link(const struct node *n)
 {
     return n->damaged || n->failed.io || n->victim.linked_inode != 0;
@@ -172,11 +163,10 @@ static bool has_crashed_outside_twice(const struct node *n)
     return n->remedies.outside_faults > 1 && (is_few || spared_lately(n));
 }
 
-/* With the defaults of 0.7, the library leaves an engine on disk the space that it needs. */
+/* The library leaves an engine on disk the space that it needs. */
 static bool engine_lacks_space(const struct node *n)
 {
-    return n->engine != NULL && n->engine->lacks_space &&
-           !(n->remedies.starved_engine && n->w->schedule->defaults >= RGUARD_DEFAULTS_0_7);
+    return n->engine != NULL && n->engine->lacks_space && !n->remedies.starved_engine;
 }
 
 static bool met_bug(const struct node *n)
@@ -450,7 +440,6 @@ static const struct row
     {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults},
     {RGUARD_END_POLICY_ABORT, met_damage, own_faults},
     {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults},
-    {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes},
     {RGUARD_END_START_FAILED, has_only_wrong_snapshots, own_faults},
     {RGUARD_END_APPLY_ERROR, has_reported_twice, own_faults},
     {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults},

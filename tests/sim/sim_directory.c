@@ -1,11 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file has the steps that act on whole data directories and on releases. A directory is
- * emptied, replaced by another cluster's, or cut by an operator. A member runs release 0.1, is
- * upgraded, or is downgraded.
- *
- * The channel (sim_channel.c) plays release 0.1: like commit 4f00214, it neither sends nor receives
- * handshakes. This file plays what that release did with an empty directory. Release 0.1 lacks this
- * release's protections, so no directory is harmed while any node runs it. */
+/* This file has the steps that act on whole data directories. A directory is emptied, replaced by
+ * another cluster's, or cut by an operator. The first ones may lack a cluster id, as those that
+ * release 0.1 has written do. */
 #include "sim.h"
 
 #include <raftguard/wal.h>
@@ -70,63 +66,32 @@ static bool append_first_configuration(rguard_wal *log, const struct world *w)
     return stored;
 }
 
-/* ---- releases -------------------------------------------------------------------------------- */
-
-static bool somebody_is_old(const struct world *w)
-{
-    bool old = false;
-    for (unsigned i = 0; i < w->n; i++) {
-        old = old || w->nodes[i].old;
-    }
-    return old;
-}
-
-/* Release 0.1 refuses the metadata of a cluster that has an id, and writes its first entry without
- * asking any peer. If a planned disk fault hits that write, it exits and is started again. */
-void release_prepare(struct node *n)
-{
-    struct rguard_wal_member m = {.size = sizeof m};
-    uint64_t term, vote;
-    bool failed = false;
-    if (!n->old || n->damaged) {
-        return;
-    }
-    rguard_wal *log = open_log(n, 31000);
-    if (log == NULL) {
-        return;
-    }
-    rguard_wal_member_get(log, &m);
-    rguard_wal_meta_get(log, &term, &vote);
-    n->old = m.cluster == 0 && m.returning == 0;
-    if (n->old && rguard_wal_last_index(log) == 0 && term <= 1 && vote == 0) {
-        sim_disk_capacity(n->disk, 0);
-        failed = !append_first_configuration(log, n->w);
-    }
-    sim_disk_kill(n->disk); /* The handle is leaked, like that of a dead node. */
-    if (failed) {
-        release_prepare(n);
-    }
-}
-
-static void step_release(struct node *n, bool old)
-{
-    bool strange = false;
-    for (unsigned i = 0; i < n->w->n; i++) {
-        strange = strange || n->w->nodes[i].foreign != 0;
-    }
-    if (n->state == NODE_BROKEN || (old && n->emptied && excused(n->w, EXCUSE_DOWNGRADE)) ||
-        (old && strange && excused(n->w, EXCUSE_NO_CLUSTER_ID))) {
-        /* Release 0.1 would let an emptied node vote, and takes a foreign node for a member. */
-        return;
-    }
-    n->old = old;
-    n->w->mixed = n->w->mixed || old;
-    if (node_up(n)) {
-        node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
-    }
-}
-
 /* ---- directories ----------------------------------------------------------------------------- */
+
+/* Gives each node a directory without a cluster id, before its first start. Node 1 has led term 2, and
+ * appended @entries barriers. The other nodes in the bit set @behind have only half of those. */
+static void step_no_id(struct world *w, uint64_t behind, uint64_t entries)
+{
+    static const uint64_t barrier;
+    if (w->began_without_id) {
+        return;
+    }
+    w->began_without_id = true;
+    FOR_EACH_NODE (n, w) {
+        const bool is_behind = n->id != 1 && (behind >> n->id & 1) != 0;
+        rguard_wal *log = open_log(n, 31000);
+        bool stored = log != NULL && append_first_configuration(log, w) &&
+                      (entries == 0 || rguard_wal_meta_set(log, 2, 1) == 0);
+        for (uint64_t left = is_behind ? entries / 2 : entries; stored && left > 0; left--) {
+            stored = append(log, 2, RAFT_BARRIER, &barrier, sizeof barrier);
+        }
+        if (!stored) {
+            world_fail(w, RUN_SAFETY, "the disk of node %u does not take its first directory",
+                       (unsigned)n->id);
+        }
+        sim_disk_kill(n->disk); /* The handle is leaked, like that of a dead node. */
+    }
+}
 
 static void start_again(struct node *n, vtime after)
 {
@@ -138,9 +103,8 @@ static void start_again(struct node *n, vtime after)
     world_at(n->w, n->w->now + after, EV_BOOT, n);
 }
 
-/* Returns true if emptying @n leaves a majority with nothing, and one of that majority has never
- * heard of a leader. Such a node cannot tell the others that there is a cluster. With the defaults
- * of 0.5 no node at all may be left with anything of a cluster that has had a leader. */
+/* Returns true if emptying @n leaves enough nodes with nothing to found a cluster, and one of them has
+ * never heard of a leader. Such a node cannot tell the others that there is a cluster. */
 static bool makes_empty_majority(const struct node *n)
 {
     unsigned empty = 0, ignorant = 0;
@@ -148,10 +112,8 @@ static bool makes_empty_majority(const struct node *n)
         empty += x == n || x->promise.last <= 1;
         ignorant += x != n && x->promise.last <= 1 && !x->emptied;
     }
-    const unsigned mode = n->w->schedule->setup.founding;
     ignorant += n->w->n == 1; /* A cluster of one has nobody to ask. */
-    if (mode != RGUARD_FOUNDING_MAJORITY &&
-        (n->w->schedule->defaults != 0 || mode == RGUARD_FOUNDING_ALL_EMPTY)) {
+    if (n->w->schedule->setup.founding != RGUARD_FOUNDING_MAJORITY) {
         return ignorant > 0 && empty == n->w->n && model_has_cluster(n->w);
     }
     return ignorant > 0 && empty > n->w->n / 2;
@@ -160,7 +122,7 @@ static bool makes_empty_majority(const struct node *n)
 /* Empties the node's directory. Returns false if the fault is withheld. */
 static bool wipe(struct node *n)
 {
-    if (n->foreign || n->is_retired || (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS))) {
+    if (n->foreign || n->is_retired) {
         return false;
     }
     n->w->empty_majority = n->w->empty_majority || makes_empty_majority(n);
@@ -258,9 +220,6 @@ static void step_cut_log(struct node *n, vtime after)
     if (n->state != NODE_BROKEN && !(node_is_repairing(n) && n->damaged)) {
         return;
     }
-    if (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS)) {
-        return; /* Release 0.1 cannot end the recovery of a member that has lost data. */
-    }
     if (n->state != NODE_BROKEN) {
         node_break(n, "an operator does not wait for its repair");
     }
@@ -289,7 +248,7 @@ void directory_step(struct world *w, struct node *n, const struct step *s)
     } else if (s->kind == STEP_CUT_LOG) {
         step_cut_log(n, s->arg[1] * MS);
     } else {
-        step_release(n, s->arg[1] != 0);
+        step_no_id(w, s->arg[0], s->arg[1]);
     }
 }
 
@@ -303,7 +262,7 @@ void oracle_foreign(struct node *n)
         return;
     }
     /* The leader may have dropped the only entries that told the two clusters apart. */
-    if (n->w->mixed && leader != NULL && leader != n &&
+    if (n->w->began_without_id && leader != NULL && leader != n &&
         rguard_wal_first_index(guarded_log(leader)) > n->foreign &&
         excused(n->w, EXCUSE_NO_CLUSTER_ID)) {
         n->w->over = true;

@@ -8,12 +8,10 @@
 
 /* ---- messages and the disk ------------------------------------------------------------------- */
 
-/* Tells whether the process of @peer that is connected to @n puts boot nonces into its votes and
- * expects them. That of release 0.1 does not, and has an odd nonce. */
-static bool uses_vote_nonces(struct node *n, uint64_t peer)
+/* Tells whether @n has the boot nonce of @peer, which ties a vote to the process that has asked for it. */
+static bool knows_nonce_of(struct node *n, uint64_t peer)
 {
-    const uint64_t nonce = net_wire(n->w, peer, n->id)->nonce;
-    return nonce != 0 && nonce % 2 == 0;
+    return net_wire(n->w, peer, n->id)->nonce != 0;
 }
 
 /* Tells whether the disk keeps its node from voting in @term for anybody but @candidate. */
@@ -26,7 +24,7 @@ static bool may_ask(struct node *n, uint64_t to, const struct promise *disk,
                     const struct raft_request_vote *v)
 {
     return v->pre_vote ? disk->term + 1 >= v->term
-                       : has_voted(disk, v->term, n->id) || uses_vote_nonces(n, to);
+                       : has_voted(disk, v->term, n->id) || knows_nonce_of(n, to);
 }
 
 /* The answer to a pre-vote repeats the term of the request, and promises nothing. */
@@ -43,8 +41,7 @@ static bool names_the_asker(struct node *n, uint64_t to, const struct iovec *iov
            rguard__get64(iov[1].iov_base) == net_wire(n->w, to, n->id)->nonce;
 }
 
-void oracle_message(struct node *n, bool old, uint64_t to, uint16_t type, const struct iovec *iov,
-                    int parts)
+void oracle_message(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov, int parts)
 {
     struct promise disk = {0};
     struct raft_message m;
@@ -66,7 +63,7 @@ void oracle_message(struct node *n, bool old, uint64_t to, uint16_t type, const 
                    (unsigned)n->id, type, (unsigned long long)term, (unsigned long long)disk.term,
                    (unsigned long long)disk.vote);
     } else if (type == RAFT_IO_REQUEST_VOTE_RESULT &&
-               names_the_asker(n, to, iov, parts) != (!old && uses_vote_nonces(n, to))) {
+               names_the_asker(n, to, iov, parts) != knows_nonce_of(n, to)) {
         world_fail(n->w, RUN_SAFETY, "node %u answers node %u with a wrong or missing boot nonce",
                    (unsigned)n->id, (unsigned)to);
     }
@@ -122,7 +119,7 @@ static void reset(struct world *w, const struct node *a, const struct node *b, u
 
 static void set_priority(struct node *n, int priority)
 {
-    rguard_replica *rep = node_up(n) && n->raft != NULL && !n->old ? n->raft->data : NULL;
+    rguard_replica *rep = node_up(n) && n->raft != NULL ? n->raft->data : NULL;
     n->priority = priority;
     if (rep != NULL && !rep->node.opt.no_notice) {
         rep->node.opt.priority = priority;

@@ -20,22 +20,22 @@ static bool refused[EXCUSE_NAMES];
 /* These command-line options repeat the refusals. */
 static char refusals[(EXCUSE_NAMES + 1) * 40];
 
-/* Returns true if a step so far has brought in release 0.1, or a directory that it has written. */
-static bool has_old_release(const struct world *w)
+/* Returns true if a step so far has brought in a directory without a cluster id. */
+static bool has_directory_without_id(const struct world *w)
 {
     for (const struct step *s = w->schedule->steps; s < w->schedule->steps + w->schedule->n; s++) {
-        if ((s->kind == STEP_RELEASE || s->kind == STEP_FOREIGN) && s->arg[1] != 0 &&
-            s->at <= w->now) {
+        if (s->kind == STEP_FOREIGN && s->arg[1] != 0 && s->at <= w->now) {
             return true;
         }
     }
-    return false;
+    return w->began_without_id;
 }
 
 bool excused(struct world *w, enum excuse which)
 {
     const enum excuse whole = excuses[which].whole;
-    if (refused[which] || refused[whole] || (whole == EXCUSE_OLD_RELEASE && !has_old_release(w))) {
+    if (refused[which] || refused[whole] ||
+        (whole == EXCUSE_OLD_RELEASE && !has_directory_without_id(w))) {
         return false;
     }
     if (w->verbose && w->count.excuses[whole] == 0) {

@@ -48,7 +48,6 @@
     P(LOG_TAKES_SPACE, "log_takes_space", NO_SPACE)        \
     P(SLOW_MAJORITY, "slow_majority", BACKLOG)             \
     P(REPLAYS, "replays", BACKLOG)                         \
-    P(BLOCKING_RELOAD, "blocking_reload", NO_POLL)         \
     P(RELOAD_AFTER_SAVE, "reload_after_save", NO_POLL)     \
     P(CLOSING_LEADER, "closing_leader", NO_POLL)           \
     P(LATE_CANDIDATE, "late_candidate", NO_POLL)           \
@@ -57,13 +56,10 @@
     P(UNNOTICED_CUT, "unnoticed_cut", NO_HANDOVER)         \
     P(SLOW_PREFERRED, "slow_preferred", NO_HANDOVER)       \
     P(FILLING, "filling", NO_HANDOVER)                     \
-    P(DEMOTED_LEADER, "demoted_leader", NO_HANDOVER)       \
     P(PROMOTING, "promoting", NO_HANDOVER)                 \
     P(NO_BETTER_LEADER, "no_better_leader", NO_HANDOVER)   \
     P(UNKNOWN_MEMBERS, "unknown_members", NO_HANDOVER)     \
-    P(OLD_PEERS, "old_peers", OLD_RELEASE)                 \
     P(OLD_DIRECTORY, "old_directory", OLD_RELEASE)         \
-    P(DOWNGRADE, "downgrade", OLD_RELEASE)                 \
     P(NO_CLUSTER_ID, "no_cluster_id", OLD_RELEASE)         \
     P(LOAD_AGAIN, "load_again", EXTRA_RESTART)             \
     P(UNWARNED, "unwarned", EXTRA_RESTART)
@@ -83,7 +79,7 @@ struct world;
 
 /* Counts the excuse for this run and returns true. Call it last in a condition, when nothing else
  * stands between the run and a failure or a fault. Returns false if the excuse is refused, or
- * if it is for an old release and the schedule has none. */
+ * if it is for a directory without a cluster id and the run has had none. */
 bool excused(struct world *w, enum excuse which);
 
 /* Refuses the excuse or the part @name in all later runs. Returns false if there is

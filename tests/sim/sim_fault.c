@@ -408,7 +408,8 @@ static bool names_a_node(enum step_kind kind)
 {
     return kind != STEP_HEAL && kind != STEP_CUT && kind != STEP_PARTITION && kind != STEP_NET &&
            kind != STEP_HANDOVER && kind != STEP_REMOVE && kind != STEP_ADD && kind != STEP_FORGE &&
-           kind != STEP_LEADER && kind != STEP_WRITTEN && kind != STEP_CLOCK && kind != STEP_LOSE;
+           kind != STEP_LEADER && kind != STEP_WRITTEN && kind != STEP_CLOCK && kind != STEP_LOSE &&
+           kind != STEP_NO_ID;
 }
 
 void on_led(struct world *w, struct event *e)
@@ -489,7 +490,7 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             step_damage(n, s);
             return true;
         case STEP_RESYNC:
-            if (node_up(n) && n->raft != NULL && !(w->mixed && excused(w, EXCUSE_OLD_PEERS))) {
+            if (node_up(n) && n->raft != NULL) {
                 n->resync_asked = true;
                 node_enter(n, guarded_resync, NULL);
             }
@@ -564,7 +565,7 @@ static bool hit_cluster(struct world *w, struct node *n, const struct step *s)
         case STEP_LOSE:
         case STEP_FOREIGN:
         case STEP_CUT_LOG:
-        case STEP_RELEASE:
+        case STEP_NO_ID:
             directory_step(w, n, s);
             return true;
         default:
@@ -620,10 +621,6 @@ static void end_node_faults(struct node *n)
     world_resume(n);
     n->boot_failures = 0;
     node_set_rate(n, 0);
-    if (n->old) { /* Finish the upgrade. */
-        n->old = false;
-        node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
-    }
     operator_correct(n);
     if (n->state == NODE_DOWN) {
         world_at(w, w->now + 10 * MS, EV_BOOT, n);

@@ -398,27 +398,18 @@ static void make_directories(struct maker *m)
     }
 }
 
-/* Some nodes begin with release 0.1 and are upgraded later, and some are downgraded. */
-static void make_releases(struct maker *m)
+/* One cluster in eight begins with directories that have no cluster id. */
+static void make_old_directories(struct maker *m)
 {
     m->random = sim_fork(m->s->seed, 6);
     if (below(m, 8) != 0) {
         return;
     }
-    m->s->trailing +=
-        /* A node that misses the cluster id must find its proposal in the log, as it does with the
-         * usual thousands of trailing entries. */
-        100;
-    for (uint64_t id = 1; id <= m->s->nodes; id++) {
-        vtime at = 150 * MS + below(m, m->s->end - 150 * MS), later = below(m, m->s->end);
-        if (below(m, 3) != 0) {
-            put(m, 0, STEP_RELEASE, id, 1, 0, 0);
-            put(m, at, STEP_RELEASE, id, 0, 0, 0);
-        }
-        if (below(m, 6) == 0) {
-            put(m, later, STEP_RELEASE, id, 1, 0, 0);
-        }
-    }
+    /* A node that misses the cluster id must find its proposal in the log, as it does with the usual
+     * thousands of trailing entries. */
+    m->s->trailing += 100;
+    const uint64_t behind = below(m, UINT64_C(2) << m->s->nodes), entries = below(m, 12);
+    put(m, 0, STEP_NO_ID, behind, entries, 0, 0);
 }
 
 /* Makes snapshots go by size, and adds temporary shortages of descriptors and memory. */
@@ -514,35 +505,25 @@ static void make_hangs(struct maker *m)
     }
 }
 
-/* One seed in eight has bugs that repeat, and one in eight has clients that submit to any node. The
- * imitation of release 0.1 would know too much about both, so it meets neither. */
+/* One seed in eight has bugs that repeat, and one in eight has clients that submit to any node. */
 static void make_bugs(struct maker *m)
 {
-    bool mixed = false;
-    for (size_t i = 0; i < m->s->n; i++) {
-        mixed = mixed || m->s->steps[i].kind == STEP_RELEASE;
-    }
-    if (!mixed && sim_fork(m->s->seed, 59) % 8 == 0) {
+    if (sim_fork(m->s->seed, 59) % 8 == 0) {
         schedule_bugs(m->s, ~0u);
     }
-    if (!mixed && sim_fork(m->s->seed, 67) % 8 == 0) {
+    if (sim_fork(m->s->seed, 67) % 8 == 0) {
         put(m, 0, STEP_SUBMIT, 0, 0, 0, 0);
     }
 }
 
-/* Half of the seeds have the defaults of 0.5. With these no cluster is founded beside a node of
- * release 0.1, which cannot say that it is empty. Half of the seeds keep only from two to a hundred
+/* Half of the seeds found their cluster by a majority. Half of the seeds keep only from two to a hundred
  * entries in memory, so that followers catch up from the disk. */
-void schedule_choose_defaults(struct schedule *s)
+void schedule_choose_options(struct schedule *s)
 {
     const uint64_t memory = sim_fork(s->seed, 161) % 8;
     s->memory = memory < 4 ? 384u << 2 * memory : 0;
-    s->defaults = sim_fork(s->seed, 72) % 2 != 0 ? RGUARD_DEFAULTS_0_5 : 0;
-    for (const struct step *x = s->steps; x < s->steps + s->n; x++) {
-        if (x->kind == STEP_RELEASE && x->at == 0 && x->arg[1] != 0) {
-            s->defaults = 0;
-        }
-    }
+    s->setup.founding =
+        sim_fork(s->seed, 72) % 2 == 0 ? RGUARD_FOUNDING_MAJORITY : RGUARD_FOUNDING_AUTO;
 }
 
 void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
@@ -582,13 +563,13 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
         make_directories(&m);
         make_shortage(&m);
         make_full_disks(&m);
-        make_releases(&m);
+        make_old_directories(&m);
         make_members(&m);
         make_damage(&m);
         make_hangs(&m);
         make_bugs(&m);
         schedule_elections(s);
     }
-    schedule_choose_defaults(s);
+    schedule_choose_options(s);
     schedule_sort(s);
 }

@@ -295,7 +295,7 @@ static void note_repair(struct node *n, const struct guarded *g, int rv)
         n->resync_asked = false; /* A request outlives the process only by that note. */
     }
     n->repair.log_is_intact = rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT;
-    n->repair.no_cluster_id = rv == 0 && w->mixed && g->rep->node.member.cluster == 0 &&
+    n->repair.no_cluster_id = rv == 0 && w->began_without_id && g->rep->node.member.cluster == 0 &&
                               g->rep->node.member.proposed == 0;
 }
 
@@ -331,11 +331,11 @@ static struct rguard_replica_options options_of(struct node *n, struct guarded *
         .scrub_bytes_per_second = w->schedule->seed % 2 == 0 ? UINT64_MAX : 0,
         .policy = w->bugs.aborts ? RGUARD_POLICY_ALWAYS_ABORT : RGUARD_POLICY_REWIND,
         .on_repeat = w->bugs.on_repeat,
-        .watch = w->watched && !n->old,
-        .priority = n->old ? 0 : n->priority,
+        .founding = (int)w->schedule->setup.founding,
+        .watch = w->watched,
+        .priority = n->priority,
         .log = on_log,
-        .log_user = n,
-        .defaults = w->schedule->defaults};
+        .log_user = n};
     if (w->schedule->setup.is_drawn) {
         options_of_setup(n, &options);
     }
@@ -346,7 +346,7 @@ static struct rguard_replica_options options_of(struct node *n, struct guarded *
 static void act_as_program(const struct schedule *s, rguard_replica *rep)
 {
     rep->node.restarts = s->setup.policy != POLICY_ABORT;
-    rep->submits.session.is_early = !s->setup.proposes && s->defaults >= RGUARD_DEFAULTS_0_5;
+    rep->submits.session.is_early = !s->setup.proposes;
     if (!s->setup.proposes) {
         rguard__start_meanwhile(rep);
     }

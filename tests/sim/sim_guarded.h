@@ -70,8 +70,6 @@ uint64_t guarded_leader(const struct node *n);
 
 /* Checks the replica's own invariants. It runs after every event. */
 void guarded_check(struct node *n);
-/* Returns true if @n has reloaded its state since the last check, with defaults that do so in one piece. */
-bool guarded_has_blocked_to_reload(const struct node *n);
 /* Returns true if the replica of @n is being closed. */
 bool guarded_is_closing(const struct node *n);
 /* Returns true if @n needs a snapshot, and each member that could send one is slow, or has no confirmed one that

@@ -18,7 +18,6 @@ struct guarded
     bool checked;                  /* check_diverged() has run since this start. */
     unsigned failed_opens;         /* The disk has returned EIO to so many opens of the log. */
     uint64_t led_term, led_commit; /* These are the term and commit index when it last led. */
-    uint64_t assigned_at; /* After the previous event, this entry carried the cluster id. */
     uint64_t held_at;  /* This was the commit index when it last had a reason to block changes. */
     uint64_t snapshot; /* After the previous event, its newest snapshot had this index. */
     struct raft_transfer transfer; /* This is used only with the workaround for D14 switched off. */

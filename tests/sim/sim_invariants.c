@@ -36,16 +36,6 @@ bool guarded_is_closing(const struct node *n)
     return node_up(n) && n->raft != NULL && rguard__is_closing(&replica_of(n)->node);
 }
 
-bool guarded_has_blocked_to_reload(const struct node *n)
-{
-    const rguard_replica *rep = node_up(n) && n->raft != NULL ? replica_of(n) : NULL;
-    if (rep == NULL || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6) {
-        return false;
-    }
-    const bool has_failed = strstr(n->why, rguard__end_rule(RGUARD_END_NOT_LOADED)->words) != NULL;
-    return has_failed || rep->rewind.reloads != n->reloads_seen;
-}
-
 /* After a reload, memory must match the model. After a rewind it must too, unless a full check of
  * the arenas would still find the damage. */
 static void check_rewind(struct node *n)
@@ -140,27 +130,6 @@ static void check_stored(struct node *n)
     if (rguard_wal_stat(rep->node.wal, r->last_stored, &rec) != 0 || rec.term != term) {
         world_fail(n->w, RUN_SAFETY, "node %u calls entry %llu of term %llu stored",
                    (unsigned)n->id, r->last_stored, (unsigned long long)term);
-    }
-}
-
-/* A leader may give the cluster an id only when all running voters support cluster ids. */
-static void check_cluster_id(struct node *n)
-{
-    struct guarded *g = n->sut;
-    const struct rguard_identity *i = &g->rep->peers.identity;
-    /* An id that is given at bootstrap, up to entry 2, does not wait for silent nodes. */
-    bool new_id = n->raft->state == RAFT_LEADER && i->assigned_at != g->assigned_at &&
-                  i->assigned_at > 2 && i->assigned_at == log_last(n->raft) &&
-                  g->rep->node.member.cluster == 0;
-    g->assigned_at = i->assigned_at;
-    for (unsigned k = 0; k < n->w->n && new_id; k++) {
-        const struct node *x = &n->w->nodes[k];
-        if (x != n && x->old && node_up(x) && !x->booting &&
-            rguard__conf_votes(&n->raft->configuration, x->id)) {
-            world_fail(n->w, RUN_SAFETY,
-                       "node %u sets a cluster id, which node %u does not support", (unsigned)n->id,
-                       (unsigned)x->id);
-        }
     }
 }
 
@@ -379,8 +348,7 @@ static void check_diverged(struct node *n)
 static void check_other_build(struct node *n)
 {
     const struct rguard_divergence *d = &replica_of(n)->node.divergence;
-    if (n->build != 0 && d->step >= RGUARD_DIVERGENCE_RESYNC && !n->resync_asked &&
-        !(n->w->mixed && excused(n->w, EXCUSE_OLD_PEERS))) {
+    if (n->build != 0 && d->step >= RGUARD_DIVERGENCE_RESYNC && !n->resync_asked) {
         world_fail(n->w, RUN_SAFETY, "node %u gives up its files for another build",
                    (unsigned)n->id);
     }
@@ -444,5 +412,4 @@ void guarded_check(struct node *n)
     }
     check_commit_rule(n);
     check_changes(n);
-    check_cluster_id(n);
 }

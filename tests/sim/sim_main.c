@@ -73,8 +73,7 @@ static void usage(FILE *to)
         "  --schedule F    the steps in F instead of those that the seed would make, and the seed "
         "in F\n"
         "                  unless another one is asked for; - is stdin\n"
-        "  --as-shipped    with --schedule: the newest defaults and early_commits, whatever F "
-        "says\n"
+        "  --as-shipped    with --schedule: early_commits, whatever F says\n"
         "  --print         the schedule of a seed, and nothing else\n"
         "  --shrink T      look for a shorter schedule that fails in the same way, for T seconds\n"
         "                  (default: 60 when one seed is run, else 0: no); an interrupt ends it\n"
@@ -125,7 +124,7 @@ static int read_schedule(struct options *o)
         fclose(f);
     }
     if (rc == 0 && o->as_shipped) {
-        schedule_make_as_shipped(&o->given);
+        o->given.has_late_commits = false;
     }
     return rc;
 }

@@ -328,7 +328,7 @@ void node_boot(struct node *n)
     n->state = NODE_UP;
     n->seen_commit = n->seen_applied = n->seen_term = n->seen_last = n->wrong_since = 0;
     n->skipped_to = 0;
-    n->erred = n->on_probation = n->unlinked = n->has_led = n->has_heard_founder = false;
+    n->erred = n->on_probation = n->unlinked = n->has_led = false;
     memset(&n->failed, 0, sizeof n->failed);
     n->handovers_seen = n->handover_elections_seen = n->rewinds_seen = n->reloads_seen = 0;
     n->why[0] = '\0';
@@ -336,7 +336,6 @@ void node_boot(struct node *n)
     bug_boot(n);
     shared_boot(n);
     lasting_notice_anew(n);
-    release_prepare(n);
     sim_disk_watch(n->disk, on_disk_operation, n);
     n->booting = true;
     bool alive = node_enter(n, enter_boot, &rc);

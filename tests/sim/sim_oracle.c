@@ -534,10 +534,7 @@ static bool bootstraps_second_cluster(struct node *n)
     const struct raft_entry *e = whole_entry(n, 2);
     const struct model_entry *x = model_at(w, 2);
     n->has_led = n->has_led || elected;
-    /* With defaults of 0, empty nodes do not wait for a founder that they cannot hear. */
-    const bool passes_founder = w->schedule->setup.founding == RGUARD_FOUNDING_FROM_STATE &&
-                                w->schedule->defaults == 0 && n->id != 1 && !n->has_heard_founder;
-    const bool has_empty_majority = passes_founder || (w->empty_majority && model_has_cluster(w));
+    const bool has_empty_majority = w->empty_majority && model_has_cluster(w);
     if (!elected || !has_empty_majority || e == NULL || e->term != n->raft->current_term) {
         return false;
     }

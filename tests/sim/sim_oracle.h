@@ -89,9 +89,8 @@ const struct raft_entry *whole_entry(const struct node *n, uint64_t index);
 const struct raft_entry *stored_entry(const struct node *n, uint64_t index);
 /* Records that @leader has really sent a handover message for @term. */
 void oracle_handover(struct world *w, uint64_t leader, uint64_t term);
-/* Checks a frame in @parts pieces that @n sends, as release 0.1 if @old, against its disk. */
-void oracle_message(struct node *n, bool old, uint64_t to, uint16_t type, const struct iovec *iov,
-                    int parts);
+/* Checks a frame in @parts pieces that @n sends against its disk. */
+void oracle_message(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov, int parts);
 /* Carries out the step `written`. */
 void election_expect_write(struct world *w, uint64_t ms);
 void oracle_memory(struct node *n); /* Compares the bytes in the node's engine with the model. */

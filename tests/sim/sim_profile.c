@@ -478,8 +478,8 @@ static void make_lost(struct maker *m)
     pass(m, 500, 1500);
 }
 
-/* Faults hit the bootstrap and the first election. With the defaults of 0.5 a voter is then removed,
- * or loses its directory. Without them the manual does not promise to survive that. */
+/* Faults hit the bootstrap and the first election. A voter is then removed, or loses its directory.
+ * The manual does not promise that a cluster survives that if a majority has founded it. */
 static void make_founding(struct maker *m)
 {
     m->at = 0;
@@ -508,8 +508,8 @@ static void make_founding(struct maker *m)
         pass(m, 100, 400);
     }
     const uint64_t id = node(m), restart = between(m, 5, 100), which = between(m, 0, 3);
-    schedule_choose_defaults(m->s);
-    if (m->s->defaults != 0) {
+    schedule_choose_options(m->s);
+    if (m->s->setup.founding != RGUARD_FOUNDING_MAJORITY) {
         put(m, 0,
             which < 2    ? STEP_EMPTY
             : which == 2 ? STEP_REMOVE
@@ -519,22 +519,25 @@ static void make_founding(struct maker *m)
     pass(m, 100, 400);
 }
 
-/* Nodes run a mix of releases while leaders change. */
-static void make_upgrade(struct maker *m)
+/* Nodes restart or are cut off, and leaders change, while a cluster without an id gets one. */
+static void make_no_id(struct maker *m)
 {
-    vtime now = m->at;
+    const uint64_t behind = between(m, 0, 63), entries = between(m, 0, 12);
     m->at = 0;
-    for (uint64_t id = 1; id <= m->s->nodes; id++) {
-        put(m, 0, STEP_RELEASE, id, !once_in(m, 4), 0, 0);
-    }
-    m->at = now;
+    put(m, 0, STEP_NO_ID, behind, entries, 0, 0);
+    pass(m, 10, 300);
     for (uint64_t n = between(m, 2, 8); n > 0; n--) {
-        uint64_t id = node(m), lasts = between(m, 10, 300);
-        put(m, 0, STEP_RELEASE, id, once_in(m, 4), 0, 0);
+        const uint64_t id = node(m), lasts = between(m, 10, 600);
+        if (once_in(m, 3)) {
+            put(m, 0, STEP_PARTITION, UINT64_C(1) << id, 0, 0, 0);
+            put(m, lasts, STEP_HEAL, 0, 0, 0, 0);
+        } else {
+            put(m, 0, STEP_KILL, id, lasts, 0, 0);
+        }
         if (once_in(m, 2)) {
             put(m, lasts, STEP_KILL, 0, lasts, 0, 0);
         }
-        pass(m, lasts, lasts + 300);
+        pass(m, lasts, lasts + 60);
     }
 }
 
@@ -609,15 +612,11 @@ static void make_donor(struct maker *m)
     pass(m, 400, 1200);
 }
 
-/* The ordinary schedule of the seed gets bugs, unless it has some or mixes releases. */
+/* The ordinary schedule of the seed gets bugs, unless it has some. */
 static void make_bugs_and_all(struct maker *m)
 {
-    bool fits = true;
     schedule_generate(m->s, m->s->seed, m->s->nodes, true);
-    for (size_t i = 0; i < m->s->n; i++) {
-        fits = fits && m->s->steps[i].kind != STEP_RELEASE && m->s->steps[i].kind != STEP_REPEAT;
-    }
-    if (fits) {
+    if (!schedule_has(m->s, STEP_REPEAT)) {
         schedule_bugs(m->s, ~0u);
     }
     m->at = m->s->end;
@@ -650,12 +649,9 @@ static void make_submit(struct maker *m)
     } else {
         (turn == 1 ? make_any_bugs : turn == 2 ? make_bugs_and_all : make_slow_applies)(m);
     }
-    for (size_t i = 0; i < m->s->n; i++) {
-        if (m->s->steps[i].kind == STEP_RELEASE || m->s->steps[i].kind == STEP_SUBMIT) {
-            return;
-        }
+    if (!schedule_has(m->s, STEP_SUBMIT)) {
+        schedule_add(m->s, &(struct step){.kind = STEP_SUBMIT});
     }
-    schedule_add(m->s, &(struct step){.kind = STEP_SUBMIT});
 }
 
 /* Links are slow, and lose, repeat and reorder frames, so rounds and queries overlap. Now and then a
@@ -711,7 +707,7 @@ static const struct profile
     {"strangers", "a member has another cluster's directory", make_strangers, 5},
     {"lost", "a majority has lost its directories", make_lost, 5},
     {"founding", "nodes miss the founding or the first election", make_founding, 5},
-    {"upgrade", "the first release and this one in a cluster", make_upgrade, 5},
+    {"no_id", "the directories have no cluster id, and get one under faults", make_no_id, 5},
     {"reject", "entries keep failing, and no mitigation helps", make_reject, 5},
     {"tolerate", "entries need a mitigation, and their results may differ", make_tolerate, 5},
     {"bugs", "bugs of both kinds", make_any_bugs, 5},
@@ -751,7 +747,7 @@ int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, uns
         m.at += between(&m, 0, 100 * 1000) * US;
         profiles[i].make(&m);
         s->end = m.at + 200 * MS;
-        schedule_choose_defaults(s);
+        schedule_choose_options(s);
         schedule_sort(s);
         return 0;
     }

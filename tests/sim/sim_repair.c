@@ -171,8 +171,7 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
 
 void step_damage(struct node *n, const struct step *s)
 {
-    if (n->state == NODE_BROKEN || (n->foreign != 0 && s->arg[1] != DAMAGE_META) ||
-        (n->w->mixed && excused(n->w, EXCUSE_OLD_PEERS))) {
+    if (n->state == NODE_BROKEN || (n->foreign != 0 && s->arg[1] != DAMAGE_META)) {
         return;
     }
     if (s->arg[3] != 0) {

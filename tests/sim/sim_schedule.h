@@ -92,8 +92,9 @@
     X(FOREIGN, "foreign", 3)                                                                           \
     /* [node, restart] An operator cuts the node's damaged log. */                                     \
     X(CUT_LOG, "cut_log", 2)                                                                           \
-    /* [node, release] The node restarts on release 0.1 (1) or on this one (0). */                     \
-    X(RELEASE, "release", 2)                                                                           \
+    /* [bit set of nodes, entries] At time 0, all nodes get directories without a cluster id, */       \
+    /* which have so many entries after the first. Those in the set are behind. */                     \
+    X(NO_ID, "no_id", 2)                                                                               \
     /* [node*, enum rguard_change_kind, by] The leader calls rguard_members_change(). */               \
     X(MEMBER, "member", 3)                                                                             \
     /* [node*, enum damage, random, restart] Files are damaged; with restart 0 the node runs */        \
@@ -220,7 +221,6 @@ struct schedule
     unsigned images, digests;
     /* A node keeps this many bytes of its log in memory; 0 means the replica's default. */
     unsigned memory;
-    unsigned defaults; /* The nodes get this number as options.defaults. */
     /* True if the commit index waits for a heartbeat, as the timing of most stored schedules needs. */
     bool has_late_commits;
     struct setup setup;
@@ -234,11 +234,8 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
 /* Generates a schedule that aims a few faults at one kind of defect (sim_profile.c). Returns -1 if
  * there is no such profile. */
 int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, unsigned nodes);
-/* Lets the seed of a generated schedule choose its defaults and its memory for the log. Call it
- * when the steps are made. */
-void schedule_choose_defaults(struct schedule *s);
-/* Gives @s the newest defaults, and the timing of the library that ships. */
-void schedule_make_as_shipped(struct schedule *s);
+/* Lets the seed of a generated schedule without a setup choose its founding and its memory for the log. */
+void schedule_choose_options(struct schedule *s);
 /* Prints the name and the purpose of every profile. */
 void profile_list(FILE *to);
 /* Appends a copy of @step, without sorting. */
@@ -260,10 +257,8 @@ bool schedule_sane(const struct schedule *s, const struct step *x);
 /* Writes a step's word and arguments into @text. */
 void step_text(const struct step *s, char *text, size_t cap);
 
-/* Runs an `empty`, `lose`, `foreign`, `cut_log` or `release` step. */
+/* Runs an `empty`, `lose`, `foreign`, `cut_log` or `no_id` step. */
 void directory_step(struct world *w, struct node *n, const struct step *s);
-/* Before a boot, does to the directory what release 0.1 would do, if the node runs that. */
-void release_prepare(struct node *n);
 /* Checks, after each event, that a node with another cluster's directory has stayed isolated. */
 void oracle_foreign(struct node *n);
 /* Runs a `refusals`, `reset`, `priority` or `leads` step. Returns false for any other step. */

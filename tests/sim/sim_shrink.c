@@ -3,7 +3,7 @@
  *
  *     steps        ddmin: halves, quarters, ... single steps, until no single one can go
  *     fault phase  it ends right after the last step, or else closer to it
- *     settings     no snapshots, slower clients, fewer nodes; with a setup, the defaults
+ *     settings     no snapshots, slower clients, fewer nodes; each setting of a setup at 0
  *     arguments    zero, or else half; times in whole milliseconds
  *
  * A candidate is accepted only if it fails in the same way: with the same outcome, and the same

@@ -135,7 +135,7 @@ static void watch_all(struct world *w)
     for (unsigned i = 0; i < w->n; i++) {
         rguard_replica *rep = replica_of(&w->nodes[i]);
         if (rep != NULL) {
-            rep->node.opt.watch = !w->nodes[i].old;
+            rep->node.opt.watch = true;
         }
     }
 }

@@ -266,7 +266,7 @@ static bool is_missing(const struct node *n)
            (needs_resync(n) &&
             (!repair_needs_no_leader(n) || repair_has_longest_log(n) ||
              (n->repair.no_cluster_id && excused(n->w, EXCUSE_OLD_DIRECTORY)))) ||
-           ((n->emptied || n->w->mixed || n->w->empty_majority) && !votes);
+           ((n->emptied || n->w->empty_majority) && !votes);
 }
 
 /* Returns true if the cluster has no majority left. Removals can cause that although the disks were

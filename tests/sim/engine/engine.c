@@ -157,8 +157,7 @@ bool engine_is_concurrent(const struct engine *e)
 
 bool engine_reports_damage(const struct engine *e)
 {
-    return e->setup->reports && e->setup->on_disk &&
-           replica_of(e->n)->node.opt.defaults >= RGUARD_DEFAULTS_0_6;
+    return e->setup->reports && e->setup->on_disk;
 }
 
 /* Reports damage in the record @key. An engine that cannot do so ends the process instead. */

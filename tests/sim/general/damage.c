@@ -277,7 +277,7 @@ static bool load_shows_damage(const struct world *w)
 {
     const struct setup *s = &w->schedule->setup;
     const bool reads_values = !s->on_disk || s->saves != SAVES_FILES;
-    return reads_values && world_compares_digests(w) && w->schedule->defaults != 0;
+    return reads_values && world_compares_digests(w);
 }
 
 /* Returns true if a stated limit lets damage be in the state of @n: its own if it @is_own, and otherwise
@@ -420,9 +420,9 @@ bool damage_is_beyond_repair(struct world *w)
     const struct setup *s = &w->schedule->setup;
     const bool reports =
         s->reports && (s->commit_fails || (w->damage.met & 1u << MET_BY_COMPACTION) == 0);
-    const bool is_healed = reports && w->schedule->defaults >= RGUARD_DEFAULTS_0_6 &&
-                           !s->no_repair && !w->damage.has_spread && w->damage.victims > 0 &&
-                           lone_victim(w) == NULL && applying_members(w) >= 2 + w->damage.victims;
+    const bool is_healed = reports && !s->no_repair && !w->damage.has_spread &&
+                           w->damage.victims > 0 && lone_victim(w) == NULL &&
+                           applying_members(w) >= 2 + w->damage.victims;
     return w->damage.is_saved && w->damage.met != 0 && !is_healed &&
            excused(w, EXCUSE_LATENT_DAMAGE);
 }

@@ -32,7 +32,7 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
 
 /* ---- options.c ------------------------------------------------------------------------------- */
 
-/* Tells whether @s has three or five voters with the options of rguard_main() and the newest defaults. */
+/* Tells whether @s has three or five voters with the options of rguard_main(). */
 bool options_are_default(const struct schedule *s);
 /* Changes the options @o of the node @n to what its setup says. */
 void options_of_setup(struct node *n, struct rguard_replica_options *o);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The general generator draws a setup, faults and trials from a seed. None of them aims at a defect.
  *
- * A setup starts from the options of rguard_main() with the newest defaults. Half of the setups change
+ * A setup starts from the options of rguard_main(). Half of the setups change
  * none, and have three or five voters: they are on the default path. The others draw how likely an option
  * is to be changed. Each seed also draws which families of fault it has (swarm testing). Times are
  * multiples of the election timeout.
@@ -9,7 +9,6 @@
  * One seed in eight runs the engine of rguard-kv instead, which alone has arenas and mitigations.
  *
  * @source Groce, Zhang, Eide, Chen, Regehr: Swarm Testing (2012) */
-#include "tests/lib/defaults.h"
 #include "tests/sim/sim.h"
 
 #include <limits.h>
@@ -130,14 +129,6 @@ static void draw_engine(struct maker *m, struct setup *s)
 
 static void draw_options(struct maker *m, struct setup *s)
 {
-    static const unsigned older[] = {0,
-                                     0,
-                                     RGUARD_DEFAULTS_0_5,
-                                     RGUARD_DEFAULTS_0_5,
-                                     RGUARD_DEFAULTS_0_6,
-                                     RGUARD_DEFAULTS_0_6,
-                                     RGUARD_DEFAULTS_0_7,
-                                     RGUARD_DEFAULTS_0_8};
     s->proposes = is_set(m);
     s->meanwhile = s->proposes && one_in(m, 2);
     s->own_raft = is_set(m);
@@ -156,8 +147,9 @@ static void draw_options(struct maker *m, struct setup *s)
     s->listen_ms = maybe(m, m->ms / 8, m->ms);
     s->inflight_kb = maybe(m, 1, 64);
     s->entry_kb = maybe(m, 1, 64);
-    m->s->defaults =
-        deviates(m, 2) ? older[below(m, sizeof older / sizeof older[0])] : NEWEST_DEFAULTS;
+    if (deviates(m, 2) && one_in(m, 4) && s->founding == RGUARD_FOUNDING_AUTO) {
+        s->founding = RGUARD_FOUNDING_MAJORITY;
+    }
     m->s->digests = !is_set(m) ? 0 : one_in(m, 4) ? UINT_MAX : spread(m, 8, 64);
 }
 
@@ -448,7 +440,7 @@ static void draw_slow_members(struct maker *m)
     }
 }
 
-/* Some commands crash each member that tries them, and the defaults decide what follows. */
+/* Some commands crash each member that tries them, and the default of options.on_repeat decides what follows. */
 static void draw_deadly_commands(struct maker *m)
 {
     put(m, 0, STEP_REPEAT, REPEAT_DEFAULT, 0, 0);
@@ -569,8 +561,7 @@ static void draw_long_reload(struct maker *m)
 /* The log fills the small disks before a snapshot is due by its budget. */
 static void draw_large_budget(struct maker *m)
 {
-    if (schedule_has(m->s, STEP_SMALL_DISKS) && m->s->defaults >= RGUARD_DEFAULTS_0_6 &&
-        one_in(m, 8)) {
+    if (schedule_has(m->s, STEP_SMALL_DISKS) && one_in(m, 8)) {
         m->s->trailing = LARGE_BUDGET / 512;
         put(m, 0, STEP_THEN_REST, 32, 0, 0);
     }
@@ -612,10 +603,10 @@ static void draw_wrong_install(struct maker *m)
     s->end += 4 * m->ms * MS;
 }
 
-/* Older defaults would restart for as long as the bug lasts. */
+/* Each save crashes or is killed, on one member or on all. */
 static void draw_save_bug(struct maker *m)
 {
-    if (m->s->defaults < RGUARD_DEFAULTS_0_8 || !one_in(m, 12)) {
+    if (!one_in(m, 12)) {
         return;
     }
     const vtime at = some_time(m);

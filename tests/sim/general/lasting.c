@@ -279,8 +279,7 @@ bool lasting_needs_slow_member(struct world *w, vtime since)
 bool lasting_needs_late_founder(struct world *w)
 {
     const struct schedule *s = w->schedule;
-    const bool is_by_majority = s->setup.founding == RGUARD_FOUNDING_MAJORITY ||
-                                (s->defaults == 0 && s->setup.founding == 0);
+    const bool is_by_majority = s->setup.founding == RGUARD_FOUNDING_MAJORITY;
     bool needs = false;
     FOR_EACH_NODE (n, w) {
         needs = needs || (n->id <= s->nodes && !n->has_had_vote && !lasting_can_spare(n));
@@ -302,15 +301,14 @@ bool lasting_has_unfinished_change(struct world *w)
     return has && world_leader(w) == NULL;
 }
 
-/* Older defaults keep no space for a snapshot. The others keep none for one that nobody confirms or that
- * damage spoils, nor for the copies that an engine makes. */
+/* No space is kept for a snapshot that nobody confirms or that damage spoils, nor for the copies that an
+ * engine makes. */
 static bool has_log_in_place_of_snapshot(const struct node *n)
 {
     const struct world *w = n->w;
     const bool may_be_unconfirmed =
         n->remedies.has_state && (w->damage.n_spoiled > 0 || w->bugs.n > 0);
-    return (w->schedule->defaults < RGUARD_DEFAULTS_0_6 || may_be_unconfirmed ||
-            n->victim.is_chosen || w->schedule->setup.two_volumes) &&
+    return (may_be_unconfirmed || n->victim.is_chosen || w->schedule->setup.two_volumes) &&
            sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES;
 }
 
@@ -475,7 +473,7 @@ static bool is_hit(const struct node *n)
 }
 
 /* A node that lacks only a state has lost nothing: its log is what the others need of it, with
- * the header of a snapshot. With defaults before those of 0.6, it may repair those first. The replica is asked only whether it has yet to recover from a fault that has
+ * the header of a snapshot. The replica is asked only whether it has yet to recover from a fault that has
  * really hit it, and lasting_judge_votes() limits how long it may say so. */
 static bool has_lost_data(const struct node *n)
 {
@@ -485,10 +483,9 @@ static bool has_lost_data(const struct node *n)
     if (!is_hit(n) && !may_be_torn(n)) {
         return false;
     }
-    return node_is_repairing(n)
-               ? n->w->schedule->defaults < RGUARD_DEFAULTS_0_6 || !guarded_has_log(n) ||
-                     n->lost_snapshots_in != 0 || n->repair.discarded || may_be_torn(n)
-               : !guarded_votes(n);
+    return node_is_repairing(n) ? !guarded_has_log(n) || n->lost_snapshots_in != 0 ||
+                                      n->repair.discarded || may_be_torn(n)
+                                : !guarded_votes(n);
 }
 
 /* Tells whether each voter but @n runs, has no lasting fault, and has lost nothing. A member that lags goes by

@@ -44,14 +44,6 @@ static bool needs_some_voter(struct world *w)
     return has;
 }
 
-/* With older defaults, a leader that has demoted itself goes on leading without a majority. */
-static bool has_demoted_leader(struct world *w)
-{
-    const struct node *leader = world_leader(w);
-    return w->schedule->defaults < RGUARD_DEFAULTS_0_6 && leader != NULL &&
-           !rguard__conf_votes(&leader->raft->configuration, leader->id);
-}
-
 /* Tells whether all members that @n knows have left the cluster since. A machine that was replaced stays away, even
  * if its id is added again. */
 static bool knows_no_member(const struct node *n)
@@ -87,7 +79,6 @@ bool limit_ends_lasting_faults(struct node *n)
     return lasting_has_fault(w) &&
            ((operator_has_left_wrong_address(w) && excused(w, EXCUSE_WRONG_ADDRESS)) ||
             (lasting_has_unfinished_change(w) && excused(w, EXCUSE_UNFINISHED_CHANGE)) ||
-            (has_demoted_leader(w) && excused(w, EXCUSE_DEMOTED_LEADER)) ||
             (guarded_awaits_confirmation(n) && excused(w, EXCUSE_NO_PEER))) &&
            lasting_end(w);
 }

@@ -2,7 +2,6 @@
 /* This file gives a node the options of its setup, and checks what the program's callbacks are told.
  * tests/lib/simulated.py holds that each option is set here, or is listed as not simulated. */
 #include "raftlog/libraft/libraft.h"
-#include "tests/lib/defaults.h"
 #include "tests/sim/sim.h"
 
 #include <string.h>
@@ -98,9 +97,8 @@ void options_of_setup(struct node *n, struct rguard_replica_options *o)
 bool options_are_default(const struct schedule *s)
 {
     bool are = s->setup.is_drawn && !setup_has_option(&s->setup) &&
-               (s->nodes == 3 || s->nodes == 5) && s->defaults == NEWEST_DEFAULTS &&
-               s->threshold == 0 && s->images == 0 && s->digests == 0 &&
-               schedule_has(s, STEP_WATCH) && !schedule_has(s, STEP_PRIORITY);
+               (s->nodes == 3 || s->nodes == 5) && s->threshold == 0 && s->images == 0 &&
+               s->digests == 0 && schedule_has(s, STEP_WATCH) && !schedule_has(s, STEP_PRIORITY);
     for (const struct step *x = s->steps; x < s->steps + s->n; x++) {
         are = are && (x->kind != STEP_REPEAT || x->arg[0] == REPEAT_DEFAULT);
     }

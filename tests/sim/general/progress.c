@@ -91,23 +91,9 @@ void progress_judge_loop(struct node *n)
         excused(n->w, EXCUSE_RELOAD_AFTER_SAVE)) {
         return;
     }
-    if (guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD)) {
-        n->reload_ends = w->now + n->busy;
-    } else {
-        world_fail(n->w, RUN_LIVENESS,
-                   "node %u is deaf for %llu ms, and its engine's longest call takes %llu",
-                   (unsigned)n->id, IN_MS(n->busy), IN_MS(n->longest_call));
-    }
-}
-
-/* Returns when the last blocking reload ends of a member without which there is no majority. */
-static vtime majority_is_back(struct world *w)
-{
-    vtime at = 0;
-    FOR_EACH_NODE (n, w) {
-        at = n->reload_ends > at && !lasting_can_spare(n) ? n->reload_ends : at;
-    }
-    return at;
+    world_fail(n->w, RUN_LIVENESS,
+               "node %u is deaf for %llu ms, and its engine's longest call takes %llu",
+               (unsigned)n->id, IN_MS(n->busy), IN_MS(n->longest_call));
 }
 
 /* Tells whether the lead has been given up since the time @since, while some member cannot read new snapshots. */
@@ -196,7 +182,7 @@ static bool may_be_late(struct phase *p, struct node *n, vtime since)
 static vtime deadline(const struct phase *p, const struct node *n, vtime since)
 {
     struct world *w = p->w;
-    const vtime from = MAX(MAX(since, majority_is_back(w)), n->caller.start_ends);
+    const vtime from = MAX(since, n->caller.start_ends);
     const vtime elected = MIN(n->lasting.cut_leader_since, from);
     return (elected != 0 ? MAX(from, elected + 2 * w->election) : from) + p->answer + bound_lag(w) +
            bound_first_writes(w, since);
@@ -515,14 +501,13 @@ static void judge_rest(struct world *w, vtime since, uint64_t elections, unsigne
     }
 }
 
-/* A snapshot that copies is due when the log has grown by more than half of the state. The defaults of 0.6
- * count the blocks of the disk for that, of which an entry takes at most one more than it fills. */
+/* A snapshot that copies is due when the log has grown by more than half of the state. The blocks
+ * of the disk count for that, of which an entry takes at most one more than it fills. */
 static void judge_copies(struct world *w, uint64_t entries)
 {
     const struct schedule *s = w->schedule;
     const uint64_t state = cost_state_bytes(s->setup.cold_bytes) + 2 * VALUE_BYTES;
-    const uint64_t entry =
-        cost_entry_bytes(s) + (s->defaults >= RGUARD_DEFAULTS_0_6 ? BLOCK_BYTES : 0);
+    const uint64_t entry = cost_entry_bytes(s) + BLOCK_BYTES;
     FOR_EACH_NODE (n, w) {
         if (s->threshold == 0 && n->lasting.disk == 0 &&
             n->copied_bytes > 2 * state + 8 * entries * entry) {
@@ -580,8 +565,7 @@ static void await_member(struct phase *p, struct node *n, uint64_t own)
     const vtime began = w->now,
                 bound = lag + bound_catch_up(w->schedule, w->model.n - MAX(own, theirs));
     const vtime by_log = lag + bound_catch_up(w->schedule, w->model.n - own);
-    const vtime replay_bound =
-        w->schedule->defaults >= RGUARD_DEFAULTS_0_6 ? MIN(by_log, bound + BACKLOG) : by_log;
+    const vtime replay_bound = MIN(by_log, bound + BACKLOG);
     n->caller.is_excused = true;
     /* Damage that has only now changed the digest has the bound of a recovery. */
     while (p->answer != 0 && look(p) && lack(p, n, began) != NULL && lasting_must_serve(n) &&

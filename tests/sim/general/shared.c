@@ -34,8 +34,8 @@ void shared_count_strike(struct node *n)
 static void step_load_bug(struct world *w, const struct step *s)
 {
     struct shared_bugs *b = &w->shared;
-    const bool is_checked = world_compares_digests(w) && w->schedule->defaults != 0;
-    b->load = s->arg[0] == LOAD_DROPS && !is_checked ? LOAD_REFUSES : (enum load_bug)s->arg[0];
+    b->load = s->arg[0] == LOAD_DROPS && !world_compares_digests(w) ? LOAD_REFUSES
+                                                                    : (enum load_bug)s->arg[0];
     b->key = (unsigned)(KEYS + s->arg[1] % (MOST_KEYS - KEYS));
     b->op = model_version_at(&w->model, b->key, w->model.n);
     b->load_ends = s->arg[2] != 0 ? w->now + s->arg[2] * MS : NEVER;
