@@ -27,8 +27,6 @@ REPEATS = 5  # A turn in which the leader changes is repeated so many times at m
 ROW_BYTES = 258  # A row of a filled store takes so much of the database, on average.
 # Each suffix of the program's name has this label.
 PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libraft": "stock libraft, glibc"}
-# With these flags the example has only the options of rguard_main().
-AS_IT_SHIPS = ["--defaults", "library", "--watch", "on"]
 LOADS = {name: loads.LOADS[name] for name in ("pipelined", "set50")}
 # These loads keep a filled store at its size.
 FILLED_LOADS = {"pipelined": loads.Load(f"50 clients, 16 in a pipeline, {pauses.SMALL} B", 50, 16, pauses.SMALL),
@@ -147,16 +145,12 @@ def main(args: argparse.Namespace, machine: dict[str, Any]) -> None:
     programs = {label: f"{args.sqlite}{suffix}" for suffix, label in PROGRAMS.items()
                 if not args.size or suffix != "-libraft"}
     programs |= dict.fromkeys(libraries, programs[PROGRAMS["-glibc"]])
-    options = AS_IT_SHIPS
     if args.other:
-        other = programs[f"{PROGRAMS['']} (other)"] = str(args.other.with_name(args.sqlite.name))
-        # The example of a release up to 0.4 lacks those flags, and all clusters get the same.
-        if b"--defaults" not in subprocess.run([other, "--help"], capture_output=True).stdout:
-            options = []
+        programs[f"{PROGRAMS['']} (other)"] = str(args.other.with_name(args.sqlite.name))
     with contextlib.ExitStack() as held:
         clusters = {}
         for label, path in programs.items():
-            cluster = clusters[label] = held.enter_context(Sqlite(systems.Site(3 * [args.out]), path, options))
+            cluster = clusters[label] = held.enter_context(Sqlite(systems.Site(3 * [args.out]), path, []))
             cluster.library = libraries.get(label)
             cluster.start()
             if args.size:

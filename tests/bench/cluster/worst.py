@@ -129,8 +129,7 @@ class Sqlite(Members):
     name = "SQLite"
 
     def __init__(self, args: Namespace) -> None:
-        super().__init__(args, "example-sqlite", sqlite.AS_IT_SHIPS,
-                         int(args.size * SQLITE_SHARE / sqlite.ROW_BYTES))
+        super().__init__(args, "example-sqlite", [], int(args.size * SQLITE_SHARE / sqlite.ROW_BYTES))
 
     def fill(self, keys: int) -> None:
         self.command_all(sqlite.fills(keys))
