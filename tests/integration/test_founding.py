@@ -48,7 +48,7 @@ class Founding(ClusterTest):
             node.stop()
             cluster.start(node, flags="--founding majority")
         cluster.settle()
-        self.expect(64, "auto or never", alone.line("--founding perhaps"))
+        self.expect(64, "majority, never or from-state", alone.line("--founding perhaps"))
 
     def test_new_nodes_that_list_the_members_and_themselves_wait_to_be_added(self):
         for count in 1, 2:

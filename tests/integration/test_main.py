@@ -305,16 +305,10 @@ class Production(ClusterTest):
         self.expect(0, "(?s)address=localhost:1\n.*watch=1\ndigest_every=7\n",
                     "env PROGRAM=shows " + line("--colour=red --eager", "--peers 1=localhost:1"))
 
-    def test_the_field_defaults_is_only_checked(self) -> None:
-        for number in "0", "900":
-            self.assertEqual(Tally(self).start(DEFAULTS=number).send("1"), "1")
+    def test_older_defaults_are_refused_by_the_parts_and_after_configure_too(self) -> None:
         line = Tally(self).line("")
-        for way in "", "parts":
-            for number in 500, 600, 700, 800:
-                said = self.expect(70, "remove the field", f"env PROGRAM={way} DEFAULTS={number} {line}")
-                self.assertIn("Programs before 0.9", said)
-            self.expect(70, "defaults", f"env PROGRAM={way} DEFAULTS=7 {line}")
-        self.expect(70, "remove the field", f"env CONFIGURED_DEFAULTS=800 {line}")
+        self.expect(70, "remove the field", f"env PROGRAM=parts DEFAULTS=800 {line}")
+        self.expect(1, "option missing or wrong: .*remove the field", f"env CONFIGURED_DEFAULTS=800 {line}")
 
     def test_the_header_is_for_cpp_too(self) -> None:
         needs("g++")

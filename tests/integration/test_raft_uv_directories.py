@@ -131,7 +131,7 @@ def ask_kv(mode, folder, request):
                 with contextlib.suppress(ConnectionError), socket.create_connection(port.getsockname()) as client:
                     client.sendall(request.encode() + b"\r\n")
                     reply = client.recv(100).decode()
-                    if reply.startswith(("+", "$")):
+                    if reply.startswith(("+", "$", ":")):
                         node.terminate()
                         return reply
                 time.sleep(0.02)
@@ -196,8 +196,9 @@ class Directories(unittest.TestCase):
         (ours / "rguard-kv.bare").unlink()  # as if it had always been guarded
         ask_kv("guarded", ours, "SET nut almond")
         self.assertIn("almond", ask_kv("bare", self.convert("export", ours), "GET nut"))
-        ask_kv("guarded", ours, "SET nut almond EX 1000")
-        self.convert("export", ours, codes=[5], says="an engine's version")
+        client = int(ask_kv("guarded", ours, "REGISTER")[1:])
+        ask_kv("guarded", ours, f"ONCE {client} 1 SET nut walnut")
+        self.convert("export", ours, codes=[5], says="a client's number")
 
     def test_advice(self):
         folder = closed(commands=1)

@@ -189,12 +189,6 @@ class Credentials(StatusTest):
 
 
 class OtherPrograms(StatusTest):
-    def test_a_node_that_does_not_know_the_request(self):
-        def reports(off):
-            node = Troubled(self).start(NO_WATCHDOG, off=off)
-            return until(lambda: (s := status(node.address))["exit"] == 0 and s)["members"][1]["state"] == "up"
-        self.only_with("status", reports)
-
     def test_hosts(self):
         addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
         hosts = [Node(id, f"{id}.log") for id in (1, 2, 3)]

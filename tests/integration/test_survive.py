@@ -4,7 +4,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from cluster import ClusterTest, KvNode, free_port, release, until
+from cluster import BIN, TREE, ClusterTest, KvNode, free_port, release, until
 from observe import await_event
 from test_restart import HEAP, Engine
 from status import status
@@ -114,12 +114,17 @@ class Guest(Survivor):
         self.assertIn(';raftguard_heap_survived_total{access="read"} 0;', node.ask("metrics"))
         self.assertEqual(status(node.peers)["members"][1]["bad_reads"], 0)
 
-    def test_a_heap_with_another_interface_is_refused(self):
-        source = 'static const char *heap[16] = {"9.0.0"}; void *rguard_heap_interface(void) { return heap; }'
-        subprocess.run("cc -shared -fPIC -xc - -o other.so".split(), input=source, text=True, check=True)
-        node = Engine(self).start("", env={"LD_PRELOAD": str(Path("other.so").resolve())}, ready=False)
-        self.assertEqual(node.exit_code(), 3)
-        self.assertIn("the guarded heap is of version 9.0.0, which this library cannot use", node.said())
+    def test_a_heap_with_another_interface_or_from_before_0_9_is_refused(self):
+        """Such an older heap has today's version of the interface, but fewer functions."""
+        for version, less in ('"9.0.0"', 0), ("RGUARD__HEAP_INTERFACE", 8):
+            source = f"""#include "guard/mitigation/heap.h"
+                static const struct rguard__heap heap = {{.version = {version}, .size = sizeof heap - {less}}};
+                const struct rguard__heap *rguard_heap_interface(void) {{ return &heap; }}"""
+            subprocess.run(["cc", "-D_GNU_SOURCE", f"-I{TREE}", f"-I{BIN.parents[1]}/include", "-shared", "-fPIC",
+                            "-xc", "-", "-o", "other.so"], input=source, text=True, check=True)
+            node = Engine(self).start("", env={"LD_PRELOAD": str(Path("other.so").resolve())}, ready=False)
+            self.assertEqual(node.exit_code(), 3)
+            self.assertIn("the guarded heap is of a version which this library cannot use", node.said())
 
 
 class Example(ClusterTest):
