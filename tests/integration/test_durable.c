@@ -12,7 +12,6 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "defaults.h"
 #include "ports.h"
 #include "sh.h"
 #include "unit.h"
@@ -188,7 +187,6 @@ static int live(void)
                                          .snapshot = snapshot,
                                          .restore = restore};
     const struct rguard_replica_options options = {.size = sizeof options,
-                                                   .defaults = fixture_defaults(),
                                                    .raft = &raft,
                                                    .loop = uv_default_loop(),
                                                    .dir = dir,

@@ -156,7 +156,7 @@ static bool has_met_the_entry(struct cluster *cluster)
     for (unsigned i = 0; i < cluster->n; i++) {
         struct rguard_peer_state *p = rguard__peer_find(&cluster->nodes[i].rep->peers, watched + 1);
         if (p != NULL) {
-            p->handshake.can |= (uint64_t)NEW << RGUARD_CAN_VERSION_SHIFT;
+            p->handshake.engine_version = NEW;
         }
     }
     return cluster_info(cluster, watched).ladder != RGUARD_LADDER_SERVING;

@@ -160,7 +160,6 @@ static void start(struct cluster *c, unsigned i)
                                        .n_arenas = 1};
     const struct rguard_replica_options o = {
         .size = sizeof o,
-        .defaults = fixture_defaults(),
         .raft = &node->raft,
         .loop = &c->loop,
         .dir = node->dir,

@@ -281,7 +281,7 @@ TEST_WITH(test_restore_gets_no_huge_snapshot_with_late_damage, NULL, teardown)
 
 /* ---- the start of a member, whose worker loads ----------------------------------------------- */
 
-static uint64_t member_flags, member_defaults;
+static uint64_t member_flags;
 static int (*member_load)(void *user, const struct rguard_load *what);
 
 /* Takes a wrong word for a size that it cannot allocate, long before the checksum is reached. */
@@ -317,7 +317,6 @@ static void prepare_member(struct test_node *node, struct rguard_replica_options
     node->engine.engine.digest = digest_and_load_meanwhile;
     node->engine.engine.load = member_load;
     node->engine.engine.flags = member_flags;
-    o->defaults = member_defaults;
 }
 
 static bool member_has_recovered(struct cluster *c)
@@ -325,9 +324,8 @@ static bool member_has_recovered(struct cluster *c)
     return cluster_has_converged(c) && counts[0] == counts[1];
 }
 
-/* Starts a member whose newest snapshot is corrupt, with @defaults, and with @flags and @how for its load(). */
-static void start_corrupt_member(uint64_t defaults, uint64_t flags,
-                                 int (*how)(void *, const struct rguard_load *))
+/* Starts a member whose newest snapshot is corrupt, with @flags and @how for its load(). */
+static void start_corrupt_member(uint64_t flags, int (*how)(void *, const struct rguard_load *))
 {
     cluster_init(&cluster, 3);
     cluster.election_ms = CLUSTER_NEVER_MS;
@@ -343,7 +341,6 @@ static void start_corrupt_member(uint64_t defaults, uint64_t flags,
     damage_newest_snapshot_at(1500000);
 
     wrong_loads = 0;
-    member_defaults = defaults;
     member_flags = flags;
     member_load = how;
     cluster.prepare = prepare_member;
@@ -356,25 +353,19 @@ static void start_corrupt_member(uint64_t defaults, uint64_t flags,
 
 TEST_WITH(test_a_worker_reads_once_and_refuses_a_corrupt_snapshot, NULL, teardown)
 {
-    start_corrupt_member(RGUARD_DEFAULTS_0_9, RGUARD_ENGINE_LOAD_UNVERIFIED, load);
+    start_corrupt_member(RGUARD_ENGINE_LOAD_UNVERIFIED, load);
     assert_int_equal(wrong_loads, 1); /* So the file was not read before. */
 }
 
 TEST_WITH(test_a_worker_blames_the_disk_for_what_corrupt_bytes_make_the_engine_say, NULL, teardown)
 {
-    start_corrupt_member(RGUARD_DEFAULTS_0_9, RGUARD_ENGINE_LOAD_UNVERIFIED, load_until_wrong);
+    start_corrupt_member(RGUARD_ENGINE_LOAD_UNVERIFIED, load_until_wrong);
     assert_int_equal(wrong_loads, 1);
 }
 
 TEST_WITH(test_a_worker_gives_no_corrupt_byte_to_an_engine_without_the_flag, NULL, teardown)
 {
-    start_corrupt_member(RGUARD_DEFAULTS_0_9, 0, load);
-    assert_int_equal(wrong_loads, 0);
-}
-
-TEST_WITH(test_a_worker_gives_no_corrupt_byte_to_an_engine_with_older_defaults, NULL, teardown)
-{
-    start_corrupt_member(RGUARD_DEFAULTS_0_8, RGUARD_ENGINE_LOAD_UNVERIFIED, load);
+    start_corrupt_member(0, load);
     assert_int_equal(wrong_loads, 0);
 }
 

@@ -40,30 +40,6 @@ TEST(test_metrics_are_cut_as_by_snprintf)
     cluster_destroy(&c);
 }
 
-/* The further members have long ids, and never start. */
-TEST(test_metrics_fit_the_buffer_of_an_earlier_release)
-{
-    static struct cluster c;
-    static char page[16 << 10];
-    char address[32];
-    cluster_init(&c, 1);
-    cluster_up(&c, 0);
-    for (uint64_t i = 1; i < RGUARD_MAX_MEMBERS; i++) {
-        const struct rguard_change add = {sizeof add, RGUARD_CHANGE_ADD, UINT64_MAX - i, 0,
-                                          address};
-        snprintf(address, sizeof address, "127.0.0.%u:%s", (unsigned)i + 1,
-                 strchr(c.nodes[0].address, ':') + 1);
-        while (rguard_members_change(c.nodes[0].rep, &add, NULL, NULL, NULL, 0) != -EEXIST) {
-            cluster_run(&c, 1);
-        }
-    }
-    assert_true(rguard_replica_metrics(c.nodes[0].rep, NULL, 0) >= (int)sizeof page);
-    const int len = rguard_replica_metrics(c.nodes[0].rep, page, sizeof page);
-    assert_int_equal(len, strlen(page));
-    assert_null(strstr(page, "# HELP"));
-    cluster_destroy(&c);
-}
-
 /* Takes the page of a sole leader, and adds what the largest cluster and numbers would add. */
 TEST(test_metrics_of_the_largest_cluster_fit)
 {

@@ -410,7 +410,6 @@ static int try_open(struct cluster *c, char *err, size_t cap)
     struct rguard_engine engine = node->engine.engine;
     engine.n_arenas = 0; /* they are gone, and not needed for a log that is refused */
     struct rguard_replica_options o = {.size = sizeof o,
-                                       .defaults = fixture_defaults(),
                                        .raft = &node->raft,
                                        .loop = &c->loop,
                                        .dir = node->dir,
@@ -556,7 +555,6 @@ TEST_WITH(test_bad_options, NULL, tear_down)
     engine.n_arenas = 0;
     cluster_down(&cluster, 0);
     struct rguard_replica_options o = {.size = sizeof o,
-                                       .defaults = fixture_defaults(),
                                        .raft = &cluster.nodes[0].raft,
                                        .loop = &cluster.loop,
                                        .dir = cluster.nodes[0].dir,
@@ -614,7 +612,6 @@ TEST_WITH(test_a_new_node_needs_an_empty_directory, NULL, tear_down)
     make_file(dir, "passwd");
     struct rguard_engine engine = {.size = sizeof engine, .apply = never_applied};
     struct rguard_replica_options o = {.size = sizeof o,
-                                       .defaults = fixture_defaults(),
                                        .raft = &cluster.nodes[0].raft,
                                        .loop = &cluster.loop,
                                        .dir = dir,

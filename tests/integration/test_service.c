@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The calls of service.h, with each member on a thread of this process. test_service_linear.py has
- * kills, partitions and older releases, and the simulator has all other faults. */
+ * kills and partitions, and the simulator has all other faults. */
 #include <stdint.h>
 
 #include "cluster.h"
@@ -85,7 +85,6 @@ static void prepare(unsigned n)
         struct member *m = &members[i];
         m->engine = (struct rguard_engine){.size = sizeof m->engine, .user = m, .apply = apply};
         m->options = (struct rguard_replica_options){.size = sizeof m->options,
-                                                     .defaults = fixture_defaults(),
                                                      .dir = c.nodes[i].dir,
                                                      .id = i + 1,
                                                      .address = c.nodes[i].address,
@@ -445,12 +444,10 @@ static int has_session(void *user, rguard_replica *rep)
 TEST_WITH(a_member_has_its_session_before_its_first_command, NULL, tear_down)
 {
     prepare(3);
-    members[2].options.defaults = 0;
     up(0), up(1), up(2);
-    UNTIL(rguard_service_call(members[0].svc, has_session, NULL) == 1)
-    UNTIL(rguard_service_call(members[1].svc, has_session, NULL) == 1)
-    assert_int_equal(count_on(&members[2]), 0);
-    assert_int_equal(rguard_service_call(members[2].svc, has_session, NULL), 0);
+    for (unsigned i = 0; i < 3; i++) {
+        UNTIL(rguard_service_call(members[i].svc, has_session, NULL) == 1)
+    }
 }
 
 static atomic_bool faults;
@@ -720,7 +717,6 @@ TEST_WITH(the_groups_of_hosts_forward_too, NULL, tear_down)
     for (unsigned i = 0; i < 3; i++) {
         struct rguard_replica_options *o = &members[i].options;
         const struct rguard_host_options host = {.size = sizeof host,
-                                                 .defaults = fixture_defaults(),
                                                  .loop = &c.loop,
                                                  .dir = o->dir,
                                                  .id = o->id,

@@ -128,14 +128,13 @@ TEST_WITH(test_a_snapshot_with_a_rejected_entry_is_not_saved, setup, teardown)
     assert_int_equal(save_after_rejecting(8), 0);
 }
 
-TEST_WITH(test_a_program_of_0_7_has_no_last_index, setup, teardown)
+TEST_WITH(test_a_restore_cannot_end_before_its_snapshot, setup, teardown)
 {
     struct rguard_backup_info made = {.size = sizeof made};
-    struct rguard_restore old = to;
-    old.last_index = 6;
-    assert_int_equal(rguard_backup_restore("backup", &old, &made, NULL, 0), -ERANGE);
-    old.size = offsetof(struct rguard_restore, last_index);
-    assert_int_equal(rguard_backup_restore("backup", &old, &made, NULL, 0), 0);
+    struct rguard_restore early = to;
+    early.last_index = 6;
+    assert_int_equal(rguard_backup_restore("backup", &early, &made, NULL, 0), -ERANGE);
+    assert_int_equal(rguard_backup_restore("backup", &to, &made, NULL, 0), 0);
     assert_int_equal(made.last_index, 8);
     assert_int_equal(rguard_backup_save_oldest("node", "again", &made, NULL, 0), 0);
     assert_int_equal(made.snapshot_index, 7);

@@ -14,9 +14,6 @@ static struct shell s;
 static void begin(enum rguard_block why)
 {
     shell_init(&s, 1, 3);
-    for (unsigned id = 2; id <= 3; id++) {
-        shell_meet(&s, id, 2 * id, RGUARD_CAN_REJECT);
-    }
     for (int i = 1; i <= ENTRY; i++) {
         shell_append(&s, TERM, true);
     }
@@ -75,7 +72,10 @@ static uint64_t successor(enum rguard_block why, enum rguard_entry_state of_3)
     s.rep.blocked.barrier.data = &s; /* The shell cannot append another entry. */
     s.net.now_ms += 2 * SHELL_ELECTION;
     for (unsigned i = 0; i < s.rep.peers.n_states; i++) {
-        s.rep.peers.states[i].answered_ms = s.net.now_ms;
+        struct rguard_peer_state *c = &s.rep.peers.states[i];
+        c->answered_ms = s.net.now_ms;
+        c->boot.has_fitness = true;
+        c->boot.fitness.applied = ENTRY - 1;
     }
     rguard__blocked_tick(&s.rep);
     const uint64_t id = rguard__awaits_successor(&s.rep) ? s.rep.changes.change.id : 0;

@@ -223,7 +223,7 @@ TEST_WITH(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it, set
     assert_false(takes_warning(w, 0));
     const size_t plain = w->b.last_handover_len;
     const uint64_t nonce = w->a.c->ops->nonce(w->a.c, 2);
-    shell_meet(&leader, 2, nonce, RGUARD_CAN_FAULT_MESSAGES);
+    shell_meet(&leader, 2, nonce);
     assert_true(takes_warning(w, 0));
     const size_t added = w->b.last_handover_len - plain;
     for (size_t back = 1; back <= added; back += 5) {
@@ -253,8 +253,8 @@ TEST_WITH(test_a_followers_warning_is_authenticated_and_counts_once, setup_leade
     struct rguard_fault_message_sender *sender = &follower.rep.fault_messages.sender;
     struct rguard_peers *ps = &leader.rep.peers;
     uint8_t *bytes = w->a.last_handover;
-    shell_meet(&leader, 2, NONCE(2), RGUARD_CAN_FAULT_MESSAGES);
-    shell_meet(&follower, 1, NONCE(1), RGUARD_CAN_FAULT_MESSAGES);
+    shell_meet(&leader, 2, NONCE(2));
+    shell_meet(&follower, 1, NONCE(1));
     rguard__fault_message_prepare(sender, &follower.rep.peers);
     rguard__fault_message_send(sender, &follower.rep.node, &sent);
     AWAIT(w, w->a.handovers == 2)

@@ -275,18 +275,14 @@ TEST(test_space_is_kept_for_the_snapshot_that_frees_dropped_files)
 {
     static const struct
     {
-        unsigned defaults, copied, kept_kib;
-    } cases[] = {{RGUARD_DEFAULTS_0_6, 0, 20},
-                 {RGUARD_DEFAULTS_0_6, 7 * KIB, 27},
-                 {RGUARD_DEFAULTS_0_6, STATE, 0},
-                 {RGUARD_DEFAULTS_0_5, 0, 0}};
+        unsigned copied, kept_kib;
+    } cases[] = {{0, 20}, {7 * KIB, 27}, {STATE, 0}};
     struct fixture f;
     struct rguard_storage *st = &f.s.rep.storage;
     set_up_linking(&f, 20);
     assert_false(due(&f)); /* The log has 20 KiB more than the snapshot. */
     free_on_disk = 2 * MIB;
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
-        f.s.rep.node.opt.defaults = cases[i].defaults;
         st->compaction.copied_bytes = cases[i].copied;
         assert_int_equal(rguard__log_space(st, UINT32_MAX),
                          rguard_wal_room(f.s.rep.node.wal) + MIB - cases[i].kept_kib * KIB);
@@ -309,7 +305,6 @@ TEST(test_the_log_and_the_snapshots_leave_a_database_an_eighth_of_its_size)
     struct rguard_storage *st = &f.s.rep.storage;
     set_up_linking(&f, 10);
     f.s.rep.node.opt.engine = &database;
-    f.s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_7;
     based(&f, 10, STATE);
     rguard__compaction_measure_disk(st, NULL);
     for (free_on_disk = 0; free_on_disk <= 8 * MIB; free_on_disk += MIB / 8) {
@@ -389,7 +384,6 @@ TEST(test_members_that_are_away_get_the_whole_budget)
     struct fixture f;
     struct rguard_node *node = &f.s.rep.node;
     set_up_linking(&f, last);
-    node->opt.defaults = RGUARD_DEFAULTS_0_8;
     node->opt.snapshot_threshold = UINT32_MAX;
     for (uint64_t index = 1; index <= last; index++) {
         const struct rguard_wal_record record = {
@@ -437,7 +431,6 @@ TEST(test_a_start_remembers_that_files_are_copied)
 static void set_up_interim(struct fixture *f, unsigned n)
 {
     set_up_linking(f, n);
-    f->s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_9;
     f->s.rep.node.opt.snapshot_threshold = UINT32_MAX;
     free_on_disk = UINT64_MAX;
 }

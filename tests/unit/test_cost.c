@@ -26,10 +26,6 @@ static int set_up(void **state)
 {
     (void)state;
     shell_init(&s, 1, 3);
-    for (unsigned id = 2; id <= 3; id++) {
-        shell_meet(&s, id, 2 * id,
-                   RGUARD_CAN_READ_INDEX | RGUARD_CAN_FORWARD | RGUARD_CAN_FORWARD_LONG);
-    }
     shell_append(&s, TERM, true);
     s.raft.commit_index = s.raft.last_applied = 1;
     shell_follow(&s, LEADER, TERM);
@@ -170,32 +166,26 @@ TEST_WITH(rare_slow_entries_count_with_their_share, set_up, tear_down)
 TEST_WITH(a_leader_takes_five_seconds_of_work, set_up, tear_down)
 {
     spend(2, 500);
-    assert_false(rguard__is_overloaded(&s.rep, true));
+    assert_false(rguard__is_overloaded(&s.rep));
     for (unsigned i = 0; i < 10; i++) {
-        assert_false(rguard__is_overloaded(&s.rep, true));
+        assert_false(rguard__is_overloaded(&s.rep));
         shell_append(&s, TERM, true);
     }
-    assert_true(rguard__is_overloaded(&s.rep, true));
+    assert_true(rguard__is_overloaded(&s.rep));
 }
 
-TEST_WITH(only_the_new_defaults_refuse_a_proposal_on_an_old_estimate, set_up, tear_down)
+TEST_WITH(a_proposal_is_refused_on_an_old_estimate, set_up, tear_down)
 {
     spend(2, 3000);
     tick(1000);
     shell_append(&s, TERM, true);
-    s.rep.node.opt.defaults = 0;
-    assert_false(rguard__is_overloaded(&s.rep, false));
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
-    assert_true(rguard__is_overloaded(&s.rep, false));
+    assert_true(rguard__is_overloaded(&s.rep));
 }
 
-TEST_WITH(only_the_newest_defaults_refuse_a_proposal_during_a_short_replay, set_up, tear_down)
+TEST_WITH(a_proposal_is_refused_during_a_short_replay, set_up, tear_down)
 {
     s.rep.catch_up.is_long = true;
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
-    assert_false(rguard__is_overloaded(&s.rep, false));
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
-    assert_true(rguard__is_overloaded(&s.rep, false));
+    assert_true(rguard__is_overloaded(&s.rep));
 }
 
 TEST_WITH(a_follower_forwards_a_full_queue_of_small_commands_at_once, set_up, tear_down)
@@ -379,16 +369,6 @@ TEST_WITH(a_late_command_holds_up_no_other_unless_an_earlier_one_is_missing, set
     assert_int_equal(s.net.n_frames, 3);
 }
 
-TEST_WITH(a_late_command_of_an_older_release_may_be_tried_again, set_up, tear_down)
-{
-    shell_meet(&s, 2, 4, RGUARD_CAN_FORWARD);
-    shell_lead(&s, TERM);
-    shell_append(&s, TERM, true);
-    spend(2, 500);
-    hear_try(1, 0, 900);
-    assert_false(is_settled(1));
-}
-
 /* Submits two commands, and applies only the second. */
 static void skip_a_command(void)
 {
@@ -404,14 +384,6 @@ TEST_WITH(a_skipped_command_times_out_although_its_refusal_is_lost, set_up, tear
     assert_int_equal(statuses[0], -ETIMEDOUT);
     assert_int_equal(forwarded(NULL), 2);
     assert_int_equal(s.rep.catch_up.cost.recent_own, 1);
-}
-
-TEST_WITH(a_command_that_an_older_leader_skips_is_sent_again, set_up, tear_down)
-{
-    shell_meet(&s, LEADER, 4, RGUARD_CAN_FORWARD);
-    skip_a_command();
-    assert_int_equal(statuses[0], PENDING);
-    assert_int_equal(forwarded(NULL), 3);
 }
 
 /* Returns how many commands this member sends during a shortage, if @foreign of the last 50 entries
@@ -485,9 +457,9 @@ static unsigned seconds_until_snapshot(void)
     return n;
 }
 
-TEST_WITH(older_defaults_take_a_snapshot_after_thirty_seconds_in_apply, set_up, tear_down)
+TEST_WITH(a_slow_load_leaves_a_snapshot_due_after_thirty_seconds_in_apply, set_up, tear_down)
 {
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
+    s.rep.loads.last_ms = 1000000;
     assert_int_equal(seconds_until_snapshot(), 30);
     /* The next replay includes what is applied while the snapshot is stored. */
     RGUARD_RAFT_PUT(&s.raft).data = &s;
@@ -500,7 +472,7 @@ TEST_WITH(older_defaults_take_a_snapshot_after_thirty_seconds_in_apply, set_up, 
     assert_int_equal(seconds_until_snapshot(), 100);
 }
 
-TEST_WITH(the_newest_defaults_balance_a_replay_against_a_load, set_up, tear_down)
+TEST_WITH(a_replay_is_balanced_against_a_load, set_up, tear_down)
 {
     s.rep.loads.last_ms = 500;
     assert_int_equal(seconds_until_snapshot(), 3);

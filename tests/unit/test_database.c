@@ -10,7 +10,7 @@ enum { POSITION = 6, SNAPSHOT = 4, FOREIGN = 77 };
 
 /* The engine's database has only a position and a digest. */
 static struct rguard_mark position;
-static uint64_t digest, engine_flags, defaults;
+static uint64_t digest, engine_flags;
 static bool heap_is_intact, can_save;
 
 static int read_position(void *user, struct rguard_mark *out)
@@ -54,12 +54,11 @@ static void open_engine(void)
                                                .digest = read_digest,
                                                .snapshot = can_save ? save : NULL,
                                                .flags = engine_flags};
-    rep->node.opt.defaults = defaults;
     rep->apply.guard.entry.keeps_files = rguard__may_keep_database(rep);
 }
 
-/* Makes a member of so many @voters, with the defaults of this @number. Its database is at POSITION. */
-static void begin(unsigned voters, uint64_t number)
+/* Makes a member of so many @voters. Its database is at POSITION. */
+static void begin(unsigned voters)
 {
     new_shell(voters);
     position = (struct rguard_mark){.index = 0};
@@ -67,7 +66,6 @@ static void begin(unsigned voters, uint64_t number)
     can_save = true;
     crashed_in = RGUARD__CALLBACK_NONE;
     engine_flags = 0;
-    defaults = number;
     open_engine();
     assert_int_equal(rguard__durable_start(&rep->apply, RGUARD_START_FIRST, position, NULL, 0), 0);
     assert_int_equal(rguard__durable_invalidate(&rep->apply), 0);
@@ -110,7 +108,7 @@ TEST_SHELL(a_database_is_kept_only_at_an_entry_of_this_log_and_generation)
     static const uint64_t indexes[] = {SNAPSHOT - 1, SNAPSHOT, POSITION, ENTRIES, ENTRIES + 1};
     for (unsigned number = 0; number < 5 * 2 * 2 * 2; number++) {
         unsigned n = number;
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         const uint64_t index = position.index = indexes[digit(&n, 5)];
         const bool has_term = digit(&n, 2), is_own = digit(&n, 2), is_given_up = digit(&n, 2);
         position.term += !has_term;
@@ -137,7 +135,7 @@ TEST_SHELL(a_database_whose_generation_is_lost_is_never_kept)
                  {"truncate -s 8 durable", REPLACED},
                  {"rm durable origin-*", REFUSED}};
     FOR_EACH_ROW (c, cases) {
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         sh_exited(sh_run("cd %s && %s", stored.dir, c->loss), 0);
         assert_case(c - cases, start(), c->outcome);
     }
@@ -149,7 +147,7 @@ TEST_SHELL(a_failure_on_record_costs_the_database_that_it_may_have_reached)
         unsigned n = number;
         const uint64_t index = POSITION - 1 + digit(&n, 3);
         const bool shows_damage = digit(&n, 2);
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         rguard__poison_count(&rep->apply, TERM, index, false, true);
         rep->apply.poison.is_outside = !shows_damage;
         assert_true(rguard__poison_store(&rep->apply));
@@ -161,7 +159,7 @@ TEST_SHELL(a_failure_on_record_costs_the_database_that_it_may_have_reached)
 TEST_SHELL(a_crash_on_trial_costs_only_a_database_that_has_the_result)
 {
     for (unsigned has_result = 0; has_result < 2; has_result++) {
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         rep->node.opt.on_repeat = RGUARD_REPEAT_TOLERATE;
         position.index += has_result;
         crashed_in = RGUARD__CALLBACK_COMMIT;
@@ -192,7 +190,7 @@ TEST_SHELL(a_loaded_database_is_kept_only_as_a_finished_and_durable_load_has_lef
         unsigned n = number;
         const bool is_durable = digit(&n, 2), is_finished = digit(&n, 2);
         const unsigned event = digit(&n, EVENTS);
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         rep->apply.engine.flags = engine_flags = is_durable ? RGUARD_ENGINE_DURABLE_LOAD : 0;
         load(POSITION);
         if (is_finished) {
@@ -215,7 +213,7 @@ TEST_SHELL(a_loaded_database_is_kept_only_as_a_finished_and_durable_load_has_lef
 /* After a peer's snapshot, the log begins behind that snapshot's entry. */
 TEST_SHELL(a_database_at_a_snapshot_covers_it_although_the_log_lacks_that_entry)
 {
-    begin(3, NEWEST_DEFAULTS);
+    begin(3);
     rguard__commit(&rep->apply, ENTRIES + 1, TERM);
     assert_int_equal(start(), REPLACED);
     assert_int_equal(rguard__durable_covers(&rep->apply, SNAPSHOT, TERM), 0);
@@ -225,7 +223,7 @@ TEST_SHELL(a_database_at_a_snapshot_covers_it_although_the_log_lacks_that_entry)
 /* A scrape during a repair asks whether the state may be read, before the start has judged it. */
 TEST_SHELL(a_start_may_go_on_without_a_state_after_a_scrape)
 {
-    begin(3, NEWEST_DEFAULTS);
+    begin(3);
     rep->node.state.phase = RGUARD_PHASE_OPENED;
     assert_false(rguard__may_read(rep));
     rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);
@@ -234,7 +232,7 @@ TEST_SHELL(a_start_may_go_on_without_a_state_after_a_scrape)
 
 TEST_SHELL(a_load_that_has_changed_nothing_leaves_the_earlier_one_explained)
 {
-    begin(3, NEWEST_DEFAULTS);
+    begin(3);
     load(POSITION);
     assert_int_equal(rguard__durable_expect(&rep->apply, POSITION + 1, TERM), 0);
     assert_int_equal(start(), REPLACED);
@@ -244,22 +242,19 @@ TEST_SHELL(a_load_that_has_changed_nothing_leaves_the_earlier_one_explained)
 
 #define OUTSIDE (RGUARD__CRASH_FAULT | RGUARD__CRASH_OUTSIDE)
 
-static const uint64_t all_defaults[] = {RGUARD_DEFAULTS_0_6, RGUARD_DEFAULTS_0_7, NEWEST_DEFAULTS};
-
 TEST_SHELL(a_fault_leaves_the_database_only_if_the_heap_was_found_intact)
 {
     static const uint32_t faults[] = {0, RGUARD__CRASH_IN_ENTRY, RGUARD__CRASH_BESIDE_ENTRY};
     static const uint32_t checks[] = {0, RGUARD__CRASH_OUTSIDE, RGUARD__CRASH_INTACT,
                                       RGUARD__CRASH_WILD_WRITE};
-    for (unsigned number = 0; number < 3 * 4 * 3 * 3; number++) {
+    for (unsigned number = 0; number < 3 * 4 * 3; number++) {
         unsigned n = number;
         const uint32_t fault = faults[digit(&n, 3)], check = checks[digit(&n, 4)];
         const unsigned voters = 1 + digit(&n, 3);
-        begin(voters, all_defaults[digit(&n, 3)]);
+        begin(voters);
         /* Among fewer than three voters nobody is asked, so only one fault outside the engine is excused. */
         const bool asks = voters > 2;
-        const bool keeps = check == RGUARD__CRASH_OUTSIDE ||
-                           (check != 0 && defaults >= RGUARD_DEFAULTS_0_8 && asks);
+        const bool keeps = check == RGUARD__CRASH_OUTSIDE || (check != 0 && asks);
         const uint32_t flags = RGUARD__CRASH_FAULT | fault | check;
         assert_case(number, start_after(flags, 0), keeps ? KEPT : REPLACED);
         assert_case(number, rguard__database_is_due(rep),
@@ -275,7 +270,7 @@ TEST_SHELL(a_failing_entry_brings_a_rebuild_only_if_no_peer_can_send_a_state)
 {
     const uint32_t flags = RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_INTACT;
     for (unsigned saves = 0; saves < 2; saves++) {
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         can_save = saves;
         assert_case(saves, start_after(flags, 0), KEPT);
         assert_case(saves, start_after(flags, 0), KEPT);
@@ -287,7 +282,7 @@ TEST_SHELL(an_empty_crash_file_costs_the_database_only_without_the_heap)
 {
     for (unsigned has_heap = 0; has_heap < 2; has_heap++) {
         char path[sizeof stored.dir + 8];
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         snprintf(path, sizeof path, "%s/crash", stored.dir);
         sh_exited(sh_run("touch %s", path), 0);
         rep->node.state.phase = RGUARD_PHASE_OPENED;
@@ -300,7 +295,7 @@ TEST_SHELL(an_empty_crash_file_costs_the_database_only_without_the_heap)
 
 TEST_SHELL(a_harmless_fault_in_an_entry_does_not_excuse_an_earlier_one_that_has_shown_damage)
 {
-    begin(3, NEWEST_DEFAULTS);
+    begin(3);
     rguard__poison_count(&rep->apply, TERM, POSITION + 1, false, true);
     assert_true(rguard__poison_store(&rep->apply));
     assert_int_equal(
@@ -321,12 +316,11 @@ TEST_SHELL(an_error_of_apply_leaves_the_database_only_if_nothing_shows_damage)
     static const int errors[] = {-EINVAL, -ENOMEM, RGUARD_ECHECKSUM, RGUARD_ECANARY,
                                  RGUARD_ECORRUPT};
     enum { NO_HEAP, DAMAGED_HEAP, INTACT_HEAP, HEAPS };
-    enum { ORDINARY, TWO_VOTERS, OLD_DEFAULTS, STOPS, ON_PROBATION, MEMBERS };
+    enum { ORDINARY, TWO_VOTERS, STOPS, ON_PROBATION, MEMBERS };
     for (unsigned number = 0; number < 5 * HEAPS * MEMBERS; number++) {
         unsigned n = number;
         const unsigned error = digit(&n, 5), kind = digit(&n, HEAPS), member = digit(&n, MEMBERS);
-        begin(member == TWO_VOTERS ? 2 : 3,
-              member == OLD_DEFAULTS ? RGUARD_DEFAULTS_0_7 : NEWEST_DEFAULTS);
+        begin(member == TWO_VOTERS ? 2 : 3);
         rep->node.opt.on_repeat = member == STOPS ? RGUARD_REPEAT_STOP : RGUARD_REPEAT_TOLERATE;
         rep->node.state.recovery =
             member == ON_PROBATION ? RGUARD_LADDER_PROBATION : RGUARD_LADDER_SERVING;
@@ -346,7 +340,7 @@ TEST_SHELL(a_database_is_rebuilt_after_two_faults_and_only_if_the_others_are_rea
     for (unsigned number = 0; number < 3 * 3; number++) {
         unsigned n = number;
         const unsigned faults = digit(&n, 3), ready = digit(&n, 3);
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         for (unsigned i = 0; i < faults; i++) {
             assert_case(number, start_after(OUTSIDE, 0), KEPT);
         }
@@ -362,26 +356,25 @@ TEST_SHELL(a_database_is_rebuilt_after_two_faults_and_only_if_the_others_are_rea
 }
 
 /* A bad request may end every member again and again. That must not cost all their databases. */
-TEST_SHELL(many_ends_cost_a_database_only_under_old_defaults_and_if_no_run_could_ask)
+TEST_SHELL(many_ends_cost_no_database)
 {
     enum { NEVER_READY, READY, BLOCKED, RUNS };
-    for (unsigned number = 0; number < RUNS * 2 * 2; number++) {
+    for (unsigned number = 0; number < RUNS * 2; number++) {
         unsigned n = number;
         const unsigned run = digit(&n, RUNS), in_a_row = 15 + digit(&n, 2);
-        begin(3, digit(&n, 2) ? NEWEST_DEFAULTS : RGUARD_DEFAULTS_0_7);
+        begin(3);
         assert_case(number, start_after(OUTSIDE, 0), KEPT);
         assert_case(number, start_after(OUTSIDE, 1), KEPT);
         rep->quorum_check.is_ready = run == READY;
         rep->blocked.why = run == BLOCKED ? RGUARD_BLOCK_FAILED : RGUARD_BLOCK_NONE;
         assert_case(number, ends_process(rguard__database_tick), false);
-        const bool gives_up = run == NEVER_READY && in_a_row == 16 && defaults != NEWEST_DEFAULTS;
-        assert_case(number, start_after(OUTSIDE, in_a_row), gives_up ? REPLACED : KEPT);
+        assert_case(number, start_after(OUTSIDE, in_a_row), KEPT);
     }
 }
 
 TEST_SHELL(a_new_database_does_not_inherit_the_faults_of_the_old_one)
 {
-    begin(3, NEWEST_DEFAULTS);
+    begin(3);
     assert_int_equal(start_after(OUTSIDE, 0), KEPT);
     assert_int_equal(rguard__durable_invalidate(&rep->apply), 0);
     rguard__commit(&rep->apply, POSITION, TERM);
@@ -399,7 +392,7 @@ static void report_damage(rguard_replica *replica)
 
 TEST_SHELL(a_report_of_damage_costs_the_database_and_from_the_third_on_blames_its_caller)
 {
-    begin(3, NEWEST_DEFAULTS);
+    begin(3);
     for (unsigned report = 1; report <= 4; report++) {
         if (!ends_process(report_damage)) {
             assert_true(report >= 3);
@@ -438,7 +431,7 @@ TEST_SHELL(an_end_on_purpose_leaves_the_database_only_to_a_replica_that_trusts_i
                  {RGUARD_END_SESSIONS_DAMAGED, RGUARD_LADDER_SERVING, REPLACED},
                  {RGUARD_END_LOGS_DIFFER, RGUARD_LADDER_SERVING, REPLACED}};
     FOR_EACH_ROW (c, cases) {
-        begin(3, NEWEST_DEFAULTS);
+        begin(3);
         cause = c->cause;
         rep->node.state.recovery = c->recovery;
         assert_true(ends_process(end_for_cause));

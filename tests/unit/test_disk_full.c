@@ -27,7 +27,6 @@ static int set_up(void **state)
     ops = *s.rep.node.disk->ops;
     ops.free_bytes = room;
     s.rep.node.disk->ops = &ops;
-    shell_meet(&s, 2, SHELL_NONCE(2), RGUARD_CAN_DISK_FULL);
     free_bytes = 0;
     rguard__disk_full_check(&s.rep);
     return !s.rep.full.now;

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This test shows what a service admits while it runs, drains and stops (service/threads.c). */
-#include "defaults.h"
 #include "ports.h"
 #include "sh.h"
 #include "unit.h"
@@ -38,31 +37,27 @@ static void assert_answers(rguard_service *svc, int of_requests, int of_calls)
 TEST(a_drain_refuses_commands_and_queries_and_only_a_stop_refuses_calls)
 {
     static const struct rguard_engine engine = {.size = sizeof engine, .apply = apply};
-    for (int is_old = 0; is_old <= 1; is_old++) {
-        char dir[128], address[32];
-        rguard_service *svc;
-        sh_make_dir(dir, sizeof dir);
-        snprintf(address, sizeof address, "127.0.0.1:%u", free_port());
-        const struct rguard_peer self = {.id = 1, .address = address};
-        const struct rguard_replica_options options = {
-            .size = sizeof options,
-            .defaults = is_old ? RGUARD_DEFAULTS_0_6 : NEWEST_DEFAULTS,
-            .dir = dir,
-            .id = 1,
-            .address = address,
-            .peers = &self,
-            .n_peers = 1,
-            .engine = &engine,
-            .wal_segment_bytes = 1 << 20};
-        assert_int_equal(rguard_service_open(&options, &svc, NULL, 0), 0);
-        assert_answers(svc, 0, 0);
-        (void)rguard_service_drain(svc);
-        assert_answers(svc, is_old ? RGUARD_ECANCELED : RGUARD_EDRAINING, 0);
-        rguard_service_stop(svc);
-        assert_answers(svc, RGUARD_ECANCELED, RGUARD_ECANCELED);
-        rguard_service_close(svc);
-        assert_int_equal(sh_remove_dir(dir), 0);
-    }
+    char dir[128], address[32];
+    rguard_service *svc;
+    sh_make_dir(dir, sizeof dir);
+    snprintf(address, sizeof address, "127.0.0.1:%u", free_port());
+    const struct rguard_peer self = {.id = 1, .address = address};
+    const struct rguard_replica_options options = {.size = sizeof options,
+                                                   .dir = dir,
+                                                   .id = 1,
+                                                   .address = address,
+                                                   .peers = &self,
+                                                   .n_peers = 1,
+                                                   .engine = &engine,
+                                                   .wal_segment_bytes = 1 << 20};
+    assert_int_equal(rguard_service_open(&options, &svc, NULL, 0), 0);
+    assert_answers(svc, 0, 0);
+    (void)rguard_service_drain(svc);
+    assert_answers(svc, RGUARD_EDRAINING, 0);
+    rguard_service_stop(svc);
+    assert_answers(svc, RGUARD_ECANCELED, RGUARD_ECANCELED);
+    rguard_service_close(svc);
+    assert_int_equal(sh_remove_dir(dir), 0);
 }
 
 int main(void)

@@ -6,17 +6,14 @@
 #include "shell.h"
 #include "unit.h"
 
-#define ALL (RGUARD_CAN_CLUSTER | RGUARD_CAN_VOTE_NONCE)
-
 static struct shell s;
 
-/* Makes @s node 1 of three. Node 2 is of this release, and node 3 of release 0.2. */
+/* Makes @s node 1 of three. Node 2 has sent its handshake, and node 3 never has. */
 static int setup(void **state)
 {
     (void)state;
-    shell_init(&s, 1, 3);
-    shell_meet(&s, 2, 2000, ALL);
-    shell_meet(&s, 3, 3000, RGUARD_CAN_CLUSTER);
+    shell_init_unmet(&s, 1, 3);
+    shell_meet(&s, 2, 2000);
     return 0;
 }
 
@@ -35,7 +32,7 @@ static enum rguard_send_order order(unsigned short type, uint64_t to, bool pre_v
     return rguard__send_order(&s.rep.peers, &m);
 }
 
-TEST_WITH(only_a_request_for_a_voter_of_this_release_leaves_early, setup, teardown)
+TEST_WITH(only_a_request_for_a_voter_that_has_greeted_leaves_early, setup, teardown)
 {
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AT_ONCE);
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 3, false), RGUARD_SEND_AFTER_VOTE);
@@ -50,8 +47,8 @@ TEST_WITH(only_a_request_for_a_voter_of_this_release_leaves_early, setup, teardo
 
     s.net.peers[0].nonce = 0; /* Node 2 has died. */
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AT_HANDSHAKE);
-    s.net.peers[0].nonce = 2001; /* It has come back with release 0.1. */
-    assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AFTER_VOTE);
+    s.net.peers[0].nonce = 2002; /* It has come back, and has not greeted yet. */
+    assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AT_HANDSHAKE);
 }
 
 TEST_WITH(a_request_that_reaches_nobody_is_kept_for_the_next_handshake, setup, teardown)
@@ -70,7 +67,7 @@ TEST_WITH(a_request_that_reaches_nobody_is_kept_for_the_next_handshake, setup, t
 
 /* Has the node grant its vote to @peer, and then receive that frame as the process with the boot
  * nonce @receiver. Returns whether the vote gets through. */
-static bool vote_reaches(uint64_t peer, size_t bytes, uint64_t receiver)
+static bool vote_reaches(uint64_t peer, uint64_t receiver)
 {
     struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
                              .server_id = peer,
@@ -78,7 +75,7 @@ static bool vote_reaches(uint64_t peer, size_t bytes, uint64_t receiver)
     unsigned frames = 0;
     assert_int_equal(rguard__message_send(&s.rep.peers, &m, NULL, NULL, &frames), 0);
     const struct fake_frame *f = &s.net.frames[s.net.n_frames - 1];
-    assert_int_equal(f->len, bytes);
+    assert_int_equal(f->len, 24);
     s.rep.node.nonce = receiver;
     return rguard__message_decode(&s.rep.peers, peer, f->type, f->body, f->len, &m) &&
            m.request_vote_result.term == 3 && m.request_vote_result.vote_granted;
@@ -86,11 +83,10 @@ static bool vote_reaches(uint64_t peer, size_t bytes, uint64_t receiver)
 
 TEST_WITH(a_vote_counts_only_for_the_process_that_has_asked, setup, teardown)
 {
-    assert_true(vote_reaches(2, 24, 2000));
-    assert_false(vote_reaches(2, 24, 2002));
-    assert_true(vote_reaches(3, 16, 3002)); /* Release 0.2 gets the answer that it knows. */
+    assert_true(vote_reaches(2, 2000));
+    assert_false(vote_reaches(2, 2002));
     switch_off("vote_nonce");
-    assert_true(vote_reaches(2, 24, 2002));
+    assert_true(vote_reaches(2, 2002));
 }
 
 int main(void)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* These tests try the decisions of apply/errors.c on each cell of the table that opens engine.h, for
- * engines with and without files, and on the cells that older defaults change. */
+ * engines with and without files. */
 #include <errno.h>
 
 #include "raftlog/apply/apply.h"
@@ -21,7 +21,7 @@ static int view_files(void *user, void *view, const char *dir)
 }
 
 /* Returns the state of member 1 among so many @voters. It is valid until the next call. */
-static struct rguard_apply *member(enum kind kind, uint64_t defaults, unsigned voters)
+static struct rguard_apply *member(enum kind kind, unsigned voters)
 {
     static struct raft_server servers[] = {{.id = 1, .role = RAFT_VOTER},
                                            {.id = 2, .role = RAFT_VOTER}};
@@ -29,7 +29,7 @@ static struct rguard_apply *member(enum kind kind, uint64_t defaults, unsigned v
     static struct rguard_node node;
     static struct rguard_apply ap = {.node = &node, .raft = &raft};
     raft.configuration = (struct raft_configuration){.servers = servers, .n = voters};
-    node.opt = (struct rguard_replica_options){.id = 1, .defaults = defaults};
+    node.opt = (struct rguard_replica_options){.id = 1};
     ap.engine = (struct rguard_engine){.durable = kind == DURABLE ? durable : NULL,
                                        .view_files = kind == VIEWS_FILES ? view_files : NULL};
     return &ap;
@@ -43,7 +43,7 @@ static bool commit_reports_damage(const struct rguard_apply *ap, int error)
 TEST(a_shortage_is_the_same_for_every_callback)
 {
     static const int shortages[] = {-ENOSPC, -EDQUOT, -EMFILE, -ENFILE, RGUARD_ENOTNOW};
-    const struct rguard_apply *ap = member(DURABLE, RGUARD_DEFAULTS_0_9, 2);
+    const struct rguard_apply *ap = member(DURABLE, 2);
     for (enum rguard__callback c = RGUARD__CALLBACK_NONE; c < RGUARD__CALLBACKS; c++) {
         for (size_t i = 0; i < sizeof shortages / sizeof *shortages; i++) {
             assert_int_equal(rguard__error_class(ap, c, shortages[i]), RGUARD_ERROR_SHORTAGE);
@@ -58,7 +58,7 @@ TEST(a_shortage_is_the_same_for_every_callback)
 TEST(apply_and_queries_rebuild_only_for_a_corrupt_file)
 {
     for (enum kind kind = IN_MEMORY; kind < KINDS; kind++) {
-        const struct rguard_apply *ap = member(kind, RGUARD_DEFAULTS_0_8, 2);
+        const struct rguard_apply *ap = member(kind, 2);
         assert_false(rguard__is_damage_report(ap, 0));
         assert_false(rguard__is_damage_report(ap, -ENOMEM));
         assert_false(rguard__is_damage_report(ap, RGUARD_ECHECKSUM));
@@ -69,7 +69,7 @@ TEST(apply_and_queries_rebuild_only_for_a_corrupt_file)
 TEST(commit_rebuilds_for_both_errors_with_any_engine)
 {
     for (enum kind kind = IN_MEMORY; kind < KINDS; kind++) {
-        const struct rguard_apply *ap = member(kind, RGUARD_DEFAULTS_0_8, 2);
+        const struct rguard_apply *ap = member(kind, 2);
         assert_false(commit_reports_damage(ap, -ENOMEM));
         assert_true(commit_reports_damage(ap, RGUARD_ECHECKSUM));
         assert_true(commit_reports_damage(ap, RGUARD_ECORRUPT));
@@ -83,8 +83,7 @@ TEST(a_failed_snapshot_rebuilds_for_a_damaged_state_or_file)
     assert_true(rguard__blames_state(RGUARD_ECANARY));
     assert_true(rguard__blames_state(RGUARD_EVIOLATION));
     assert_false(rguard__blames_state(RGUARD_ECORRUPT));
-    assert_true(
-        rguard__is_damage_report(member(VIEWS_FILES, RGUARD_DEFAULTS_0_8, 2), RGUARD_ECORRUPT));
+    assert_true(rguard__is_damage_report(member(VIEWS_FILES, 2), RGUARD_ECORRUPT));
 }
 
 TEST(a_load_takes_another_snapshot_unless_it_lacks_something)
@@ -96,26 +95,12 @@ TEST(a_load_takes_another_snapshot_unless_it_lacks_something)
     assert_true(rguard__blames_snapshot(RGUARD_ECORRUPT));
 }
 
-TEST(reports_of_a_corrupt_file_begin_with_0_6)
+TEST(commit_rebuilds_the_state_of_a_sole_voter_that_links)
 {
-    assert_false(
-        rguard__is_damage_report(member(DURABLE, RGUARD_DEFAULTS_0_5, 2), RGUARD_ECORRUPT));
-    assert_true(rguard__is_damage_report(member(DURABLE, RGUARD_DEFAULTS_0_6, 2), RGUARD_ECORRUPT));
-}
-
-static bool commit_rebuilds(uint64_t defaults, unsigned voters, uint64_t flags)
-{
-    struct rguard_apply *ap = member(VIEWS_FILES, defaults, voters);
-    ap->engine.flags = flags;
-    return commit_reports_damage(ap, RGUARD_ECORRUPT);
-}
-
-TEST(before_0_6_a_sole_voter_that_links_keeps_its_state)
-{
-    assert_false(commit_rebuilds(RGUARD_DEFAULTS_0_5, 1, RGUARD_ENGINE_LINK_ALONE));
-    assert_true(commit_rebuilds(RGUARD_DEFAULTS_0_6, 1, RGUARD_ENGINE_LINK_ALONE));
-    assert_true(commit_rebuilds(RGUARD_DEFAULTS_0_5, 2, RGUARD_ENGINE_LINK_ALONE));
-    assert_true(commit_rebuilds(RGUARD_DEFAULTS_0_5, 1, 0));
+    struct rguard_apply *ap = member(VIEWS_FILES, 1);
+    assert_true(commit_reports_damage(ap, RGUARD_ECORRUPT));
+    ap->engine.flags = RGUARD_ENGINE_LINK_ALONE;
+    assert_true(commit_reports_damage(ap, RGUARD_ECORRUPT));
 }
 
 int main(void)

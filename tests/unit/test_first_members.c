@@ -29,7 +29,7 @@ static int setup(void **state)
     shell_init(&f->s, 1, 3);
     sh_make_dir(f->dir, sizeof f->dir);
     shell_open(&f->s, f->dir, "sync");
-    f->peer = shell_meet(&f->s, 2, 0x2200, 0);
+    f->peer = shell_meet(&f->s, 2, 0x2200);
     f->s.rep.node.member.cluster = 0;
     f->s.rep.peers.first = f->peer->handshake.first = voters(3);
     *state = f;

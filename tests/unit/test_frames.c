@@ -8,13 +8,12 @@ enum { FREE_SPACE, ROUND, TERM = 2 };
 
 static struct shell s;
 
-/* Node 2 supports free space reports and ReadIndex rounds, and node 3 does not. */
+/* Node 2 has sent its handshake, and node 3 has not. */
 static int setup(void **state)
 {
     (void)state;
-    shell_init(&s, 1, 3);
-    shell_meet(&s, 2, 2000, RGUARD_CAN_DISK_FULL);
-    shell_meet(&s, 3, 3000, RGUARD_CAN_CLUSTER);
+    shell_init_unmet(&s, 1, 3);
+    shell_meet(&s, 2, 2000);
     return 0;
 }
 
@@ -43,7 +42,7 @@ TEST_WITH(the_first_word_tells_free_space_from_a_round, setup, teardown)
     assert_int_equal(rguard__free_space_of(&s.rep.peers, 2), TERM);
 }
 
-TEST_WITH(a_frame_needs_its_length_its_capability_and_a_member, setup, teardown)
+TEST_WITH(a_frame_needs_its_length_and_a_member, setup, teardown)
 {
     hear(2, RGUARD_FRAME_DISK_FULL, FREE_SPACE, 5, 23);
     hear(3, RGUARD_FRAME_DISK_FULL, FREE_SPACE, 5, 24);

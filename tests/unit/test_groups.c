@@ -507,8 +507,7 @@ TEST_WITH(test_a_hundred_replicas_without_a_host, set_up, tear_down)
         snprintf(dirs[i], sizeof dirs[i], "%s/lone-%u", cluster.dir, i);
         mkdir(dirs[i], 0700);
         snprintf(addresses[i], sizeof addresses[i], "127.0.0.1:%u", free_port());
-        const struct rguard_replica_options o = {.defaults = fixture_defaults(),
-                                                 .loop = &machines->loop,
+        const struct rguard_replica_options o = {.loop = &machines->loop,
                                                  .dir = dirs[i],
                                                  .id = 1,
                                                  .address = self.address,

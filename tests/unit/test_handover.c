@@ -92,22 +92,13 @@ TEST_WITH(test_handover_message_reaches_everybody_twice, setup, teardown)
     assert_int_equal(p->leader.rep.peers.handover.notices_sent, 1);
 }
 
-static void shake_hands(struct shell *s, uint64_t peer)
-{
-    struct rguard_peer_state *c = rguard__peer_record(&s->rep.peers, peer);
-    c->boot.serial = 1;
-    c->boot.status = RGUARD_PEER_SAME_CLUSTER;
-    c->handshake.can = RGUARD_CAN_FAULT_MESSAGES;
-}
-
 TEST_WITH(test_a_keepalive_counts_once_and_only_intact, setup, teardown)
 {
     struct pair *p = *state;
     rguard_replica *rep = &p->leader.rep;
     struct rguard_peers *ps = &p->follower.rep.peers;
     struct rguard_keepalive k;
-    shake_hands(&p->leader, 2);
-    shake_hands(&p->follower, 1);
+    p->leader.net.peers[1].nonce += 2; /* Node 3 has restarted, and has not greeted yet. */
     rguard__keepalive_prepare(&rep->slow.sender, &rep->peers);
     rguard__keepalive_send(&rep->slow.sender, &rep->node, (struct rguard_keepalive){.index = 9});
     assert_int_equal(datagrams(&p->leader, 3), 0);
@@ -328,10 +319,8 @@ TEST_WITH(test_ranks, setup, teardown)
 static void acknowledge(struct pair *p, uint64_t id, uint64_t index, struct rguard_fitness f)
 {
     struct rguard_peer_state *c = rguard__peer_record(&p->leader.rep.peers, id);
-    c->boot.serial = 1;
     c->boot.has_fitness = true;
     c->boot.fitness = f;
-    c->handshake.can = RGUARD_CAN_RANK;
     c->answered_ms = ++p->leader.net.now_ms;
     rguard__handover_acked(&p->leader.rep.peers, id, index);
 }

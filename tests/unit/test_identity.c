@@ -12,7 +12,7 @@
 #define TERM    5u
 #define OURS    0xc1u /* cluster ids */
 #define THEIRS  0xc2u
-#define BOOT    8u /* of every peer; even: this release */
+#define BOOT    8u /* of every peer */
 #define COMMAND "a command"
 #define BYTES   (RGUARD_ENVELOPE_BYTES + sizeof COMMAND)
 
@@ -298,7 +298,7 @@ int raft_barrier(struct raft *r, struct raft_barrier *req, raft_barrier_cb cb)
     return rv;
 }
 
-/* This node leads, and all others are as it wants them: level, of this release, of its cluster. */
+/* This node leads, and all others are as it wants them: level, and of its cluster. */
 static void lead(struct node *n)
 {
     struct rguard_replica *rep = &n->s.rep;
@@ -310,8 +310,8 @@ static void lead(struct node *n)
     }
     rep->peers.n_states = 0;
     for (unsigned id = 2; id <= 3; id++) {
-        shell_meet(&n->s, id, BOOT, 0)->handshake =
-            (struct rguard_handshake){.cluster = rep->node.member.cluster, .last = 1};
+        shell_meet(&n->s, id, BOOT)->handshake = (struct rguard_handshake){
+            .release = RGUARD_THIS_RELEASE, .cluster = rep->node.member.cluster, .last = 1};
     }
 }
 
@@ -391,7 +391,7 @@ TEST_WITH(test_the_first_leader_draws_a_fresh_id, setup, teardown)
     assert_int_not_equal(id, first_id(n, 20));
 }
 
-static const struct rguard_handshake founder = {.can = RGUARD_CAN_CLUSTER,
+static const struct rguard_handshake founder = {.release = RGUARD_THIS_RELEASE,
                                                 .expected_id = TOKEN,
                                                 .last = 1};
 
@@ -412,9 +412,8 @@ TEST_WITH(test_first_leaders_with_one_token_give_one_id, setup, teardown)
     assert_int_not_equal(first_id(n, 10), first_id(n, 20));
 }
 
-/* After a split vote the leader has a later term. Release 0.1 may have led before it only if this
- * node or its one present peer could vote for that. */
-TEST_WITH(test_a_later_first_leader_gives_an_id_unless_the_first_release_has_stood, setup, teardown)
+/* After a split vote the leader has a later term. */
+TEST_WITH(test_a_later_first_leader_gives_an_id, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_peers *ps = &n->s.rep.peers;
@@ -424,14 +423,6 @@ TEST_WITH(test_a_later_first_leader_gives_an_id_unless_the_first_release_has_sto
     ps->states[0].handshake = founder;
     assert_int_equal(begin_term(n), 0);
     assert_int_not_equal(ps->identity.assigned, 0);
-    cut_log(n, 2);
-
-    n->s.net.peers[1].nonce = SHELL_NONCE(3);
-    assert_true(rguard__peer_accept_frame(ps, 3, RAFT_IO_REQUEST_VOTE));
-    n->s.net.peers[1].nonce = 0;
-    assert_int_equal(rguard__identity_open(ps), 0);
-    assert_int_equal(begin_term(n), 0);
-    assert_int_equal(ps->identity.assigned, 0);
 }
 
 /* All founders know the token, but that does not make it an id that they have agreed on. */
@@ -459,18 +450,6 @@ TEST_WITH(test_a_cluster_that_is_not_new, setup, teardown)
     assert_int_equal(n->s.rep.peers.identity.assigned, 0);
 }
 
-/* Members of the first release could not follow. */
-TEST_WITH(test_no_id_while_a_member_runs_the_first_release, setup, teardown)
-{
-    struct node *n = *state;
-    lead(n);
-    n->s.net.peers[1].nonce = SHELL_NONCE(3);
-    assert_int_equal(begin_term(n), 0);
-    rguard__identity_process(&n->s.rep.peers);
-    assert_int_equal(last_index(n), 2);
-    assert_int_equal(n->s.rep.peers.identity.assigned, 0);
-}
-
 /* The disk refuses: libraft gets its own bytes back, and frees them. */
 TEST_WITH(test_an_entry_that_is_refused, setup, teardown)
 {
@@ -495,7 +474,7 @@ static void commit(struct node *n)
     }
 }
 
-/* A cluster of the first release that has been upgraded, node by node. Each step waits until all have the one before:
+/* The directories of release 0.1 have no id. Each step waits until all have the one before:
  * who is away when the id begins to count has it in its log. */
 TEST_WITH(test_an_old_cluster_gets_its_id_in_two_steps, setup, teardown)
 {
@@ -525,10 +504,6 @@ TEST_WITH(test_an_old_cluster_gets_its_id_in_two_steps, setup, teardown)
     commit(n);
 
     n->s.rep.peers.states[1].handshake.expected_id = id;
-    n->s.rep.peers.states[1].handshake_ms = rguard__now(&n->s.rep.node);
-    rguard__identity_process(&n->s.rep.peers);
-    assert_int_equal(last_index(n), 4); /* The first peer has been silent for long. */
-    n->s.rep.peers.states[0].heard_ms = rguard__now(&n->s.rep.node);
     rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 5);
     assert_said(n, SAYS_CLUSTER, id, 0);

@@ -32,7 +32,6 @@ static void open_replica(const struct pipe_case *c)
         snprintf(address, sizeof address, "127.0.0.1:%u", port);
         self.address = address;
         struct rguard_replica_options o = {.size = sizeof o,
-                                           .defaults = fixture_defaults(),
                                            .raft = &raft,
                                            .loop = &loop,
                                            .dir = c->dir,

@@ -154,31 +154,6 @@ TEST_WITH(test_lost_chunks_between_held_files, setup, teardown)
     finish();
 }
 
-TEST_WITH(test_a_peer_without_links_gets_the_whole_stream, setup, teardown)
-{
-    miss(1);
-    switch_off("can_links");
-    come_back();
-    finish();
-    assert_sent(FILES_TABLES);
-    assert_int_equal(t.listed, 0);
-}
-
-TEST_WITH(test_the_peer_goes_back_while_it_gets_the_list, setup, teardown)
-{
-    miss(1);
-    rep(0)->node.env.chunk_bytes = t.most = 200;
-    come_back();
-    AWAIT(&c, t.listed == t.most);
-    down(AWAY);
-    switch_off("can_links");
-    come_back();
-    AWAIT(&c, rguard__peer_lacks_capability(&rep(0)->peers, AWAY + 1, RGUARD_CAN_LINKS));
-    rguard__senders_tick(rep(0));
-    finish();
-    assert_sent(FILES_TABLES);
-}
-
 TEST_WITH(test_a_sender_outlives_newer_snapshots, setup, teardown)
 {
     miss(5);

@@ -378,14 +378,13 @@ static void await_snapshot(void)
 
 /* Commits small commands one by one, so that the log is mostly padding, and returns how many bytes of the
  * disk it then takes at the most. The last snapshot is a minute old, and has blocked for @blocked_ms. */
-static uint64_t disk_bytes_of_lone_writes(uint64_t defaults, uint64_t blocked_ms)
+static uint64_t disk_bytes_of_lone_writes(uint64_t blocked_ms)
 {
     uint64_t most = 0;
     cluster_init(&c, 1);
     c.snapshot_threshold = c.snapshot_trailing = 0;
     c.log_budget = 64 * KIB;
     cluster_up(&c, 0);
-    rep(0)->node.opt.defaults = defaults;
     for (unsigned i = 0; i < 300; i++) {
         cluster_commit(&c, 1, 1);
         /* A tick may have begun a snapshot, which would seem to take a minute if it were backdated. */
@@ -401,20 +400,14 @@ static uint64_t disk_bytes_of_lone_writes(uint64_t defaults, uint64_t blocked_ms
     return most;
 }
 
-TEST_WITH(test_the_newest_defaults_count_the_padding_of_lone_writes, NULL, stop)
+TEST_WITH(test_the_padding_of_lone_writes_counts, NULL, stop)
 {
-    assert_in_range(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_6, 1), 64 * KIB, 3 * 64 * KIB);
+    assert_in_range(disk_bytes_of_lone_writes(1), 64 * KIB, 3 * 64 * KIB);
 }
 
 TEST_WITH(test_padding_is_not_worth_a_frequent_pause, NULL, stop)
 {
-    assert_true(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_6, 400) > 6 * 64 * KIB);
-}
-
-TEST_WITH(test_older_defaults_take_no_snapshot_for_padding, NULL, stop)
-{
-    assert_true(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_5, 1) > 1000 * KIB);
-    assert_int_equal(rguard__snapshot_index(rep(0)->raft), 0);
+    assert_true(disk_bytes_of_lone_writes(400) > 6 * 64 * KIB);
 }
 
 int main(void)

@@ -144,9 +144,6 @@ TEST(test_returning_voter_gets_time_to_disagree)
     struct shell s;
     on_probation(&s, 3);
     s.rep.node.divergence.index = 5;
-    for (uint64_t peer = 2; peer <= 3; peer++) {
-        shell_meet(&s, peer, SHELL_NONCE(peer), 0);
-    }
     for (unsigned i = 0; i < 40; i++) {
         wait_beside(&s, 2);
     }

@@ -122,7 +122,6 @@ TEST_SHELL(an_answer_or_a_report_of_damage_counts_only_if_nothing_but_applies_ca
             continue;
         }
         new_shell(3);
-        rep->node.opt.defaults = NEWEST_DEFAULTS;
         rep->apply.engine.view_files = has_files;
         ask_and_pass_barrier(&r);
         assert_true(rguard__bodies_begin(rep));

@@ -32,7 +32,7 @@ static void begin_spared(void)
 
 TEST_SHELL(a_member_is_spared_if_a_majority_of_the_voters_is_ready_without_it)
 {
-    enum { READY, SILENT, GONE, STANDBY, OLD_RELEASE, KINDS };
+    enum { READY, SILENT, GONE, STANDBY, KINDS };
     for (unsigned members = 1, cases = 1; members <= SHELL_SERVERS; members++, cases *= KINDS) {
         new_shell(members);
         for (unsigned number = 0; number < cases; number++) {
@@ -40,17 +40,16 @@ TEST_SHELL(a_member_is_spared_if_a_majority_of_the_voters_is_ready_without_it)
             uint64_t round = 0;
             for (unsigned id = 2; id <= members; id++) {
                 kinds[id] = digit(&n, KINDS);
-                meet(id, kinds[id] == OLD_RELEASE ? RGUARD_CAN_REJECT : ALL_CAPABILITIES);
+                meet(id);
                 s.servers[id - 1].role = kinds[id] == STANDBY ? RAFT_STANDBY : RAFT_VOTER;
                 voters += kinds[id] != STANDBY;
-                /* A release that cannot be asked counts while it is connected. */
-                ready += kinds[id] == READY || kinds[id] == OLD_RELEASE;
+                ready += kinds[id] == READY;
             }
             rguard__quorum_check_withdraw(rep);
             (void)rguard__is_spared_since(rep, &round);
             (void)is_spared_at_next_tick();
             for (unsigned id = 2; id <= members; id++) {
-                if (kinds[id] != SILENT && kinds[id] != OLD_RELEASE) {
+                if (kinds[id] != SILENT) {
                     hear_ready(id, rep->quorum_check.round);
                 }
                 if (kinds[id] == GONE) {
@@ -137,7 +136,7 @@ TEST_SHELL(a_voter_says_yes_only_if_it_reaches_a_majority_without_the_asker)
             }
             for (unsigned id = 3; id <= members; id++) {
                 const unsigned kind = digit(&n, KINDS);
-                meet(id, ALL_CAPABILITIES);
+                meet(id);
                 struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);
                 c->handshake.returning = kind == RECOVERING;
                 c->boot.status = kind == FOREIGN ? RGUARD_PEER_REFUSED : RGUARD_PEER_SAME_CLUSTER;
@@ -229,15 +228,12 @@ static void strike(char text, uint64_t victim)
 
 TEST_SHELL(queries_are_held_only_after_two_different_ones_have_ended_two_members_within_a_minute)
 {
-    static const uint64_t defaults[] = {RGUARD_DEFAULTS_0_6, RGUARD_DEFAULTS_0_7, NEWEST_DEFAULTS};
-    for (unsigned number = 0; number < 2 * 2 * 2 * 3 * 2; number++) {
+    for (unsigned number = 0; number < 2 * 2 * 2 * 2; number++) {
         unsigned n = number;
         const bool is_other_query = digit(&n, 2), is_other_member = digit(&n, 2);
         const bool is_late = digit(&n, 2);
-        const uint64_t since = defaults[digit(&n, 3)];
         const unsigned voters = 2 + digit(&n, 2);
         new_shell(voters);
-        rep->node.opt.defaults = since;
         strike('a', 2);
         assert_case(number, rguard__query_admit(rep, query('a')), RGUARD_EREFUSED);
         assert_case(number, rguard__query_admit(rep, query('z')), 0);
@@ -252,7 +248,6 @@ TEST_SHELL(a_hold_ends_when_the_cluster_can_spare_the_member_or_after_sixty_time
 {
     for (unsigned ready = 0; ready <= 2; ready++) {
         new_shell(3);
-        rep->node.opt.defaults = NEWEST_DEFAULTS;
         strike('a', 2);
         strike('b', 3);
         wait_timeouts(59);
@@ -271,7 +266,6 @@ TEST_SHELL(a_member_that_queries_keep_ending_refuses_the_last_and_then_pauses_al
 {
     for (unsigned ends = 1; ends <= 8; ends++) {
         new_shell(3);
-        rep->node.opt.defaults = NEWEST_DEFAULTS;
         rep->recovery.last_end = (struct rguard__end){
             .callback = RGUARD__CALLBACK_QUERY, .subject = query('a'), .count = ends};
         rguard__queries_start(rep);

@@ -80,6 +80,15 @@ static struct raft_message vote_for(struct node *n, uint64_t to)
                                  .request_vote = {.term = TERM + 1, .candidate_id = 1}};
 }
 
+/* Unlike a request for a vote, this message must wait for the disk. */
+static struct raft_message grant_to(struct node *n, uint64_t to)
+{
+    return (struct raft_message){.type = RAFT_IO_REQUEST_VOTE_RESULT,
+                                 .server_id = to,
+                                 .server_address = n->s.addresses[to - 1],
+                                 .request_vote_result = {.term = TERM + 1, .vote_granted = true}};
+}
+
 static void send_message(struct node *n, const struct raft_message *m)
 {
     struct raft_io_send *req = &n->reqs[n->n_reqs++];
@@ -117,12 +126,12 @@ TEST_WITH(test_nothing_overtakes_the_vote, setup, teardown)
 {
     struct node *n = *state;
     struct raft_io *io = &n->s.rep.libraft.io;
-    struct raft_message m = vote_for(n, 2);
+    struct raft_message m = grant_to(n, 2);
     io->set_term(io, TERM + 1);
-    io->set_vote(io, 1);
+    io->set_vote(io, 2);
     assert_on_disk(n, 0, 0);
     send_message(n, &m);
-    assert_on_disk(n, TERM + 1, 1);
+    assert_on_disk(n, TERM + 1, 2);
     assert_int_equal(n->s.net.n_frames, 1);
 }
 
@@ -130,10 +139,10 @@ TEST_WITH(test_vote_that_cannot_be_written, setup, teardown)
 {
     struct node *n = *state;
     struct raft_io *io = &n->s.rep.libraft.io;
-    struct raft_message m = vote_for(n, 2);
+    struct raft_message m = grant_to(n, 2);
     assert_int_equal(rguard_fp_set("wal/meta", "errno(EIO)", NULL), 0);
     io->set_term(io, TERM + 1);
-    io->set_vote(io, 1);
+    io->set_vote(io, 2);
     send_message(n, &m);
     assert_int_equal(n->s.net.n_frames, 0); /* nothing leaves */
     assert_true(!rguard__may(&n->s.rep.node, RGUARD_MAY_STORE));
@@ -211,7 +220,7 @@ TEST_WITH(test_results_are_clamped, setup, teardown)
     n->s.rep.libraft.matched_index = 4;
     send_message(n, &m);
     const struct fake_frame *f = &n->s.net.frames[0];
-    assert_int_equal(rguard__rpc_decode(f->type, f->body, f->len, &in), 0);
+    assert_true(rguard__message_decode(&n->s.rep.peers, 2, f->type, f->body, f->len, &in));
     assert_int_equal(in.append_entries_result.last_log_index, 4);
 }
 

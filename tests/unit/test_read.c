@@ -18,10 +18,6 @@ static void begin(unsigned n)
         shell_fini(&s);
     }
     shell_init(&s, 1, n);
-    for (unsigned id = 2; id <= n; id++) {
-        shell_meet(&s, id, 2 * id,
-                   RGUARD_CAN_DISK_FULL | RGUARD_CAN_READ_INDEX | RGUARD_CAN_READ_OVERLAP);
-    }
     for (int i = 1; i <= 5; i++) {
         shell_append(&s, i < 5 ? 2 : TERM, true);
     }
@@ -266,28 +262,9 @@ static bool asks_the_fastest_and_then_the_rest(void)
     return sent(RGUARD_FRAME_READ_ROUND) == 3;
 }
 
-/* Node 3 runs release 0.1, and node 2 falls silent. */
-static bool falls_back_on_an_entry(void)
-{
-    lead(3);
-    s.net.peers[1].nonce = SHELL_NONCE(3);
-    s.rep.reads.barrier.data = &s; /* This libraft cannot append, so the test does. */
-    start_read();
-    assert_false(rguard__read_index_needs_entry(&s.rep.peers));
-    rguard__read_index_overdue(&s.rep.peers);
-    const bool needs = rguard__read_index_needs_entry(&s.rep.peers);
-    shell_append(&s, TERM, true);
-    rguard__reads_process(&s.rep);
-    assert_int_equal(status, PENDING);
-    s.raft.commit_index = s.raft.last_applied = 6;
-    rguard__reads_process(&s.rep);
-    return needs && status == 0;
-}
-
 TEST(test_who_is_asked)
 {
     assert_true(asks_the_fastest_and_then_the_rest());
-    assert_true(falls_back_on_an_entry());
 }
 
 /* ---- a leader that a follower asks ----------------------------------------------------------- */
@@ -452,14 +429,6 @@ TEST(test_when_a_follower_reads)
     assert_true(shows_nothing_on_probation());
 }
 
-TEST(test_an_older_leader_is_not_asked)
-{
-    follow();
-    s.rep.peers.states[0].handshake.can = RGUARD_CAN_DISK_FULL;
-    assert_int_equal(rguard_follower_read_barrier(&s.rep, on_read, NULL), RGUARD_ENOTLEADER);
-    assert_int_equal(s.net.n_frames, 0);
-}
-
 static int run_request(struct rguard_request *r, void *result)
 {
     (void)r, (void)result;
@@ -501,7 +470,6 @@ TEST(test_a_query_waits_for_a_follower_that_advances)
 TEST(test_a_lasting_refusal_ends_a_command_whose_first_try_was_lost)
 {
     follow();
-    rguard__peer_state(&s.rep.peers, 2)->handshake.can |= RGUARD_CAN_FORWARD;
     s.rep.submits.session.client = s.rep.submits.session.index = 9;
     submit(false);
     rguard__submits_on_connect(&s.rep, 2);
@@ -625,11 +593,6 @@ TEST(test_rounds_and_queries_under_way_are_bounded)
     rguard__reads_tick(&s.rep);
     assert_int_equal(s.net.n_frames, 1);
     assert_int_equal(rguard__get64(s.net.frames[0].body + 16), MOST);
-
-    follow();
-    s.rep.peers.states[0].handshake.can &= ~RGUARD_CAN_READ_OVERLAP;
-    read_slowly(3);
-    assert_int_equal(s.rep.peers.read_index.queries, 1);
 }
 
 TEST(test_no_round_or_answer_outlives_its_term)

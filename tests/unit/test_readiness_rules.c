@@ -77,21 +77,16 @@ TEST_SHELL(a_voter_may_be_stopped_only_if_the_others_are_ready_or_it_counts_for_
     }
 }
 
-/* A program with the defaults of 0.8 may call only once. */
-TEST_SHELL(a_voter_without_a_state_waits_for_its_leaders_reply_only_under_the_newest_defaults)
+TEST_SHELL(a_voter_without_a_state_waits_for_its_leaders_reply)
 {
-    for (unsigned number = 0; number < 2 * 2; number++) {
-        unsigned n = number;
-        const bool is_newest = digit(&n, 2), third_is_up = n;
+    for (unsigned third_is_up = 0; third_is_up < 2; third_is_up++) {
         uint64_t round = 0;
         begin();
-        rep->node.opt.defaults = is_newest ? RGUARD_DEFAULTS_0_9 : RGUARD_DEFAULTS_0_8;
         rep->stateless.step = RGUARD_STATE_ASKS;
-        (void)shell_meet(&s, 3, third_is_up ? rguard__nonce_of(&rep->node, 3) : 0,
-                         ALL_CAPABILITIES);
-        assert_case(number, rguard_replica_needed(rep, &round) == NULL, third_is_up && !is_newest);
-        assert_case(number, reply_ready(2), is_newest);
-        assert_case(number, rguard_replica_needed(rep, &round) == NULL, third_is_up);
+        (void)shell_meet(&s, 3, third_is_up ? rguard__nonce_of(&rep->node, 3) : 0);
+        assert_case(third_is_up, rguard_replica_needed(rep, &round) == NULL, false);
+        assert_case(third_is_up, reply_ready(2), true);
+        assert_case(third_is_up, rguard_replica_needed(rep, &round) == NULL, third_is_up);
     }
 }
 

@@ -9,7 +9,6 @@ enum { ENTRY = ENTRIES - 1 };
 static void begin(unsigned voters)
 {
     new_shell(voters);
-    rep->node.opt.defaults = NEWEST_DEFAULTS;
     rep->apply.history = (struct rguard_history){.is_known = true, .from = UINT64_MAX};
 }
 
@@ -188,7 +187,7 @@ static void hear_of_failure(uint64_t peer, bool is_deadly)
 
 TEST_SHELL(an_entry_is_given_up_untried_only_if_two_members_have_failed_and_it_can_be_rejected)
 {
-    for (unsigned number = 0; number < 2 * 2 * 2 * 2 * 4; number++) {
+    for (unsigned number = 0; number < 2 * 2 * 2 * 4; number++) {
         unsigned n = number;
         const bool is_other = digit(&n, 2), may_have_applied = digit(&n, 2);
         const bool first_is_deadly = digit(&n, 2), second_is_deadly = digit(&n, 2);
@@ -210,18 +209,7 @@ TEST_SHELL(an_entry_is_given_up_untried_only_if_two_members_have_failed_and_it_c
 
 /* ---- the leader's decision ------------------------------------------------------------------- */
 
-enum member {
-    NEVER_APPLIED,
-    UNSURE,
-    APPLIED,
-    BEHIND,
-    OLD_TERM,
-    SILENT,
-    GONE,
-    TOO_OLD,
-    SPARE,
-    KINDS
-};
+enum member { NEVER_APPLIED, UNSURE, APPLIED, BEHIND, OLD_TERM, SILENT, GONE, SPARE, KINDS };
 
 static void hear_report(uint64_t peer, enum member kind, bool votes)
 {
@@ -231,7 +219,7 @@ static void hear_report(uint64_t peer, enum member kind, bool votes)
                                                         : kind == BEHIND ? RGUARD_ENTRY_BEHIND
                                                                          : RGUARD_ENTRY_FAILED,
                                                .never_applied = kind != UNSURE};
-    meet(peer, kind == TOO_OLD ? RGUARD_CAN_READ_INDEX : ALL_CAPABILITIES);
+    meet(peer);
     s.servers[peer - 1].role = kind == SPARE ? RAFT_SPARE : votes ? RAFT_VOTER : RAFT_STANDBY;
     rguard__entry_report_keep(&rep->peers, peer, &report);
     if (kind == GONE) {
@@ -263,10 +251,9 @@ TEST_SHELL(a_rejection_needs_force_unless_every_member_is_sure_that_it_has_not_a
         const bool has_doubt = !is_sure || members_have_changed || (kinds & 1u << UNSURE) != 0;
         const bool is_safe = !has_doubt && (kinds & ~(1u << NEVER_APPLIED | 1u << SPARE)) == 0;
         assert_case(number, rguard_reject(rep, ENTRY, force, NULL, 0),
-                    has_applied                    ? -EEXIST
-                    : (kinds & 1u << TOO_OLD) != 0 ? RGUARD_EOLDMEMBER
-                    : is_safe || force             ? APPENDS
-                                                   : RGUARD_EREFUSED);
+                    has_applied        ? -EEXIST
+                    : is_safe || force ? APPENDS
+                                       : RGUARD_EREFUSED);
         assert_case(number, rguard__needs_force(rep), has_doubt && !has_applied);
     }
     assert_int_equal(rguard_reject(rep, ENTRY + 1, true, NULL, 0), -ENOENT);
@@ -274,14 +261,11 @@ TEST_SHELL(a_rejection_needs_force_unless_every_member_is_sure_that_it_has_not_a
 
 TEST_SHELL(an_entry_that_has_not_crashed_is_rejected_by_default_once_its_failure_lasts_on_all)
 {
-    for (unsigned number = 0; number < 2 * 2; number++) {
-        unsigned n = number;
-        const bool is_old = digit(&n, 2), lasts_on_all = digit(&n, 2);
+    for (unsigned lasts_on_all = 0; lasts_on_all < 2; lasts_on_all++) {
         begin(3);
-        rep->node.opt.defaults = is_old ? RGUARD_DEFAULTS_0_8 : NEWEST_DEFAULTS;
         rep->apply.poison = (struct rguard_poison){.index = ENTRY, .count = 2, .is_lasting = true};
         block();
-        assert_case(number, rguard__rejects_block(rep, lasts_on_all), lasts_on_all && !is_old);
+        assert_case(lasts_on_all, rguard__rejects_block(rep, lasts_on_all), lasts_on_all);
     }
 }
 
@@ -332,21 +316,19 @@ static int apply_nothing(void *user, uint64_t index, const void *cmd, size_t len
     return 0;
 }
 
-TEST_SHELL(the_default_rejects_deadly_commands_only_with_the_heap_and_recent_defaults)
+TEST_SHELL(the_default_rejects_deadly_commands_only_with_the_heap)
 {
     static const struct rguard__heap heap;
     static const struct rguard_engine engine = {.size = sizeof engine, .apply = apply_nothing};
-    for (unsigned number = 0; number < 2 * 2 * 4; number++) {
+    for (unsigned number = 0; number < 2 * 4; number++) {
         unsigned n = number;
-        const bool has_heap = digit(&n, 2), is_recent = digit(&n, 2);
-        const struct rguard_replica_options options = {
-            .size = sizeof options,
-            .defaults = is_recent ? RGUARD_DEFAULTS_0_7 : RGUARD_DEFAULTS_0_6,
-            .dir = stored.dir,
-            .id = 1,
-            .address = "127.0.0.1:9001",
-            .engine = &engine,
-            .on_repeat = digit(&n, 4)};
+        const bool has_heap = digit(&n, 2);
+        const struct rguard_replica_options options = {.size = sizeof options,
+                                                       .dir = stored.dir,
+                                                       .id = 1,
+                                                       .address = "127.0.0.1:9001",
+                                                       .engine = &engine,
+                                                       .on_repeat = digit(&n, 4)};
         const bool is_usual = options.on_repeat == RGUARD_REPEAT_DEFAULT && has_heap;
         new_shell(1);
         rep->node.env.heap = has_heap ? &heap : NULL;
@@ -355,7 +337,7 @@ TEST_SHELL(the_default_rejects_deadly_commands_only_with_the_heap_and_recent_def
                     is_usual || options.on_repeat >= RGUARD_REPEAT_TOLERATE);
         assert_case(number, rguard__rejects(rep, false), options.on_repeat == RGUARD_REPEAT_REJECT);
         assert_case(number, rguard__rejects(rep, true),
-                    options.on_repeat == RGUARD_REPEAT_REJECT || (is_usual && is_recent));
+                    options.on_repeat == RGUARD_REPEAT_REJECT || is_usual);
     }
 }
 
@@ -424,12 +406,11 @@ TEST_SHELL(no_proposer_waits_on_when_a_blocked_entry_is_tried)
 
 TEST_SHELL(the_pause_before_a_try_doubles_with_each_failure)
 {
-    for (unsigned number = 0; number < 9 * 2 * 2; number++) {
+    for (unsigned number = 0; number < 9 * 2; number++) {
         unsigned n = number;
         const unsigned failures = 2 + digit(&n, 9);
-        const bool is_old = digit(&n, 2), needs_force = digit(&n, 2);
+        const bool needs_force = digit(&n, 2);
         begin(3);
-        rep->node.opt.defaults = is_old ? RGUARD_DEFAULTS_0_7 : NEWEST_DEFAULTS;
         rep->apply.history.is_known = !needs_force;
         give_up(failures);
         block();
@@ -463,7 +444,7 @@ static unsigned timeouts_untried(uint64_t slow, unsigned away)
     while (rep->blocked.why != RGUARD_BLOCK_NONE && waited < 1000) {
         wait_timeouts(1);
         if (waited++ == away) {
-            meet(slow, ALL_CAPABILITIES);
+            meet(slow);
         }
         fake_channel_drain(&s.net, 0);
         rguard__retry_tick(rep);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Who may serve: every state in which a replica must refuse before libraft is entered; and whose
- * structs are understood: those of programs that were compiled for another release. What the
+ * structs are understood: those of programs that were compiled for a later release. What the
  * replica does otherwise is tested on real ones, in tests/integration. */
 #include <errno.h>
 
@@ -138,12 +138,7 @@ TEST(test_silent_leader_is_not_named)
     shell_fini(&s);
 }
 
-/* ---- structs of another release -------------------------------------------------------------- */
-
-/* Sizes in the first release, on 64-bit machines. */
-#define FIRST_OPTIONS 160u
-#define FIRST_ENGINE  64u
-#define FIRST_INFO    160u
+/* ---- structs of a later release -------------------------------------------------------------- */
 
 /* As a later release may have them. */
 struct later_options
@@ -202,13 +197,12 @@ static int open_with(size_t options, size_t engine, uint64_t later, char *why, s
     return rv;
 }
 
-TEST(test_options_of_another_release)
+TEST(test_options_of_a_later_release)
 {
     const size_t options = sizeof(struct rguard_replica_options);
     const size_t engine = sizeof(struct rguard_engine);
     char why[256];
     assert_int_equal(open_with(options, engine, 1, why, sizeof why), -ENOSPC);
-    assert_int_equal(open_with(FIRST_OPTIONS, FIRST_ENGINE, 1, why, sizeof why), -ENOSPC);
     assert_int_equal(open_with(options + 8, engine + 8, 0, why, sizeof why), -ENOSPC);
     assert_int_equal(open_with(options + 8, engine, 1, why, sizeof why), RGUARD_EUNSUPPORTED);
     assert_string_equal(why, "options: a field is set that this release does not have");
@@ -218,21 +212,23 @@ TEST(test_options_of_another_release)
 
 TEST(test_options_of_no_release)
 {
-    static const size_t sizes[] = {0, 8, FIRST_ENGINE - 1, 1u << 20, SIZE_MAX};
+    static const size_t sizes[] = {0, 8, 1u << 20, SIZE_MAX};
     char why[256];
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
-        assert_int_equal(open_with(sizes[i], FIRST_ENGINE, 0, why, sizeof why), -EINVAL);
+        assert_int_equal(open_with(sizes[i], sizeof(struct rguard_engine), 0, why, sizeof why),
+                         -EINVAL);
         assert_non_null(strstr(why, "options: size is not that of the struct"));
-        assert_int_equal(open_with(FIRST_OPTIONS, sizes[i], 0, why, sizeof why), -EINVAL);
+        assert_int_equal(
+            open_with(sizeof(struct rguard_replica_options), sizes[i], 0, why, sizeof why),
+            -EINVAL);
         assert_non_null(strstr(why, "options.engine: size is not that of the struct"));
     }
-    assert_int_equal(open_with(FIRST_OPTIONS - 1, FIRST_ENGINE, 0, why, sizeof why), -EINVAL);
 }
 
 /* Whatever the caller has behind its struct is the caller's. */
-TEST(test_info_of_another_release)
+TEST(test_info_of_a_later_release)
 {
-    static const size_t sizes[] = {FIRST_INFO, FIRST_INFO + 8, sizeof(struct rguard_replica_info),
+    static const size_t sizes[] = {sizeof(struct rguard_replica_info),
                                    sizeof(struct rguard_replica_info) + 8};
     union
     {
@@ -246,17 +242,16 @@ TEST(test_info_of_another_release)
         memset(&out, 0xa5, sizeof out);
         out.info.size = sizes[i];
         assert_int_equal(rguard_replica_info(&s.rep, &out.info), 0);
-        size_t filled = out.info.size;
-        assert_int_equal(filled, sizes[i] < sizeof out.info ? sizes[i] : sizeof out.info);
+        assert_int_equal(out.info.size, sizeof out.info);
         assert_int_equal(out.info.leader_id, 1);
         assert_int_equal(out.info.peers_connected, 2);
-        assert_int_equal(out.info.strangers == 7, filled == sizeof out.info);
-        for (size_t at = filled; at < sizeof out; at++) {
+        assert_int_equal(out.info.strangers, 7);
+        for (size_t at = sizeof out.info; at < sizeof out; at++) {
             assert_int_equal(out.bytes[at], 0xa5);
         }
     }
     memset(&out, 0xa5, sizeof out);
-    out.info.size = FIRST_INFO - 1;
+    out.info.size = sizeof out.info - 1;
     assert_int_equal(rguard_replica_info(&s.rep, &out.info), -EINVAL);
     assert_int_equal(out.bytes[sizeof out.info.size], 0xa5);
     shell_fini(&s);

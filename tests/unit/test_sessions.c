@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A full table of sessions evicts the same client as a search of the whole table, which is what
- * members of earlier releases do. */
+/* A full table of sessions evicts the same client as a search of the whole table. The logs of
+ * earlier releases were applied with such a search, and a replay must give the same result. */
 #include <stdint.h>
 
 #include "raftlog/apply/apply.h"

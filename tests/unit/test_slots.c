@@ -297,15 +297,9 @@ TEST(test_owner)
     assert_int_equal(rguard_owner(p, &o), RGUARD_EWRONGARENA);
 }
 
-/* A caller that was compiled before the newer fields existed. */
-TEST(test_an_older_caller)
+TEST(test_statistics_are_not_written_beyond_their_size)
 {
-    struct rguard_arena_options o;
-    memset(&o, 0xff, sizeof o);
-    o.size = offsetof(struct rguard_arena_options, sample_every);
-    o.name = "old";
-    o.bytes = 1 << 20;
-    o.slots = RGUARD_SLOTS_PACKED;
+    const struct rguard_arena_options o = {.size = sizeof o, .name = "short", .bytes = 1 << 20};
     rguard_arena *a = NULL;
     assert_int_equal(rguard_arena_create(&o, &a), 0);
     struct rguard_arena_stats s;

@@ -28,7 +28,7 @@ static struct
     bool files, refuses;
     uint64_t hold_at, lose_at; /* chunks from there on cannot be sent; the one there is lost */
     uint64_t sent;             /* bytes in chunks */
-    unsigned pieces, refusals, begun, ended;
+    unsigned refusals, begun, ended;
     struct rguard_load last;
     char failure[RGUARD_EVENT_BYTES]; /* This is the last event about a failed snapshot. */
     atomic_bool loads_wait, views_wait, waiting;
@@ -143,7 +143,6 @@ static rguard_replica *rep(unsigned i)
 static int watch_send(struct rguard_channel *ch, uint64_t peer, uint16_t type,
                       const struct iovec *iov, int n, rguard_channel_sent sent, void *user)
 {
-    t.pieces += type == RAFT_IO_INSTALL_SNAPSHOT;
     if (type == RGUARD_FRAME_PART) {
         const uint64_t at = rguard__get64((const uint8_t *)iov[0].iov_base + 32);
         if (at >= t.hold_at) {
@@ -468,14 +467,6 @@ TEST_WITH(test_throttled, setup, teardown)
     AWAIT(&c, t.sent >= BYTES);
     rguard__arm(&rep(leader)->node, RGUARD_TIMER_TICK, 0);
     finish();
-}
-
-TEST_WITH(test_one_piece, setup, teardown)
-{
-    switch_off("chunks");
-    come_back();
-    finish();
-    assert_true(t.pieces > 0 && t.sent == 0);
 }
 
 int main(void)

@@ -17,7 +17,6 @@ static uint64_t read_digest(void *user)
 
 static void open_engine(void)
 {
-    rep->node.opt.defaults = NEWEST_DEFAULTS;
     rep->node.opt.snapshot_threshold = UINT_MAX;
     rep->apply.digests.every = rep->node.opt.digest_every = 4;
     rep->apply.engine.digest = read_digest;
@@ -98,7 +97,7 @@ TEST_SHELL(only_two_snapshots_in_a_row_with_bad_content_condemn_the_state)
 
 TEST_SHELL(a_load_with_another_digest_is_refused_unless_another_version_has_saved_it)
 {
-    enum { COMPARES, NOT_RECORDED, TURNED_OFF, OLD_DEFAULTS, SETUPS };
+    enum { COMPARES, NOT_RECORDED, TURNED_OFF, SETUPS };
     for (unsigned number = 0; number < SETUPS * 16; number++) {
         unsigned n = number;
         const unsigned setup = digit(&n, SETUPS);
@@ -109,11 +108,10 @@ TEST_SHELL(a_load_with_another_digest_is_refused_unless_another_version_has_save
         saved.version += !is_same_version;
         saved.is_known &= setup != NOT_RECORDED;
         rep->node.opt.digest_every = setup == TURNED_OFF ? UINT_MAX : 4;
-        rep->node.opt.defaults = setup == OLD_DEFAULTS ? 0 : NEWEST_DEFAULTS;
         rep->bad_snapshots.mismatch = follows_refusal ? 1 : 0;
         rep->apply.digests.present = differs ? OTHER_DIGEST : DIGEST;
-        const bool alarms = differs && (setup == COMPARES || setup == OLD_DEFAULTS);
-        const bool refuses = alarms && setup == COMPARES && (is_same_version || follows_refusal);
+        const bool alarms = differs && setup == COMPARES;
+        const bool refuses = alarms && (is_same_version || follows_refusal);
         assert_case(number, rguard__load_compare(rep, ENTRIES, &saved, is_own), !refuses);
         assert_case(number, rguard__may_read(rep), !refuses);
         assert_case(number, rep->bad_snapshots.mismatch, alarms ? ENTRIES : 0);

@@ -4,7 +4,7 @@
 #include "shell.h"
 #include "unit.h"
 
-enum { TERM = 3, BACKLOG_BITS = 3, BACKLOG = 1 << BACKLOG_BITS };
+enum { TERM = 3, BACKLOG_BITS = 2, BACKLOG = 1 << BACKLOG_BITS };
 
 static struct shell s;
 static struct raft_progress progress[3];
@@ -26,7 +26,7 @@ static int set_up(void **state)
     s.rep.loop.role = RAFT_LEADER;
     s.raft.leader_state.progress = progress;
     for (uint64_t id = 2; id <= 3; id++) {
-        struct rguard_peer_state *c = shell_meet(&s, id, 2 * id, RGUARD_CAN_RANK);
+        struct rguard_peer_state *c = shell_meet(&s, id, 2 * id);
         c->answered_ms = s.net.now_ms;
         c->boot.has_fitness = true;
         c->boot.fitness = (struct rguard_fitness){.applied = 1, .backlog_bits = BACKLOG_BITS};
@@ -51,7 +51,7 @@ static unsigned admitted(unsigned n, bool all_store)
 {
     unsigned i = 0;
     rguard__cost_tick(&s.rep);
-    for (; i < n && !rguard__is_overloaded(&s.rep, true); i++) {
+    for (; i < n && !rguard__is_overloaded(&s.rep); i++) {
         shell_append(&s, TERM, true);
         s.raft.commit_index = s.raft.last_applied = progress[1].match_index = s.raft.last_stored;
         progress[2].match_index = all_store ? s.raft.last_stored : progress[2].match_index;
@@ -59,9 +59,10 @@ static unsigned admitted(unsigned n, bool all_store)
     return i;
 }
 
+/* The election timeout is so long that readiness allows no less than the followers have named. */
 TEST_WITH(the_backlog_of_two_slow_followers_is_bounded, set_up, tear_down)
 {
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_7;
+    s.rep.node.opt.election_ms = 5000;
     assert_int_equal(admitted(30, true), BACKLOG + 1);
     assert_int_equal(admitted(30, true), 0);
     fitness(2)->applied += BACKLOG;
@@ -73,7 +74,6 @@ TEST_WITH(the_backlog_of_two_slow_followers_is_bounded, set_up, tear_down)
 /* The followers need five to ten seconds for 256 entries, and so at most an election timeout for 25. */
 TEST_WITH(a_majority_is_kept_close_enough_to_be_ready, set_up, tear_down)
 {
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_8;
     s.rep.node.opt.election_ms = 1000;
     fitness(2)->backlog_bits = fitness(3)->backlog_bits = 8;
     assert_in_range(admitted(100, true), 25, 30);

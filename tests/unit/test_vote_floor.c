@@ -37,7 +37,7 @@ static int setup(void **state)
     n->node = &n->s.rep.node;
     n->peers = &n->s.rep.peers;
     for (unsigned i = 0; i < n->s.net.n_peers; i++) {
-        shell_meet(&n->s, i + 2, BOOT, RGUARD_CAN_REPAIR);
+        shell_meet(&n->s, i + 2, BOOT);
     }
     shell_open(&n->s, n->dir, "sync");
     shell_follow(&n->s, 2, TERM);

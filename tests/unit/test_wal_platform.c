@@ -14,7 +14,6 @@
 #include <sys/statvfs.h>
 
 #include "common.h"
-#include "defaults.h"
 #include "unit.h"
 
 /* ---- files ---- */
@@ -177,7 +176,6 @@ static bool replica_logs(const struct fixture *f, const char *backend, const cha
     const struct rguard_peer self = {7, address};
     struct rguard_engine engine = {.size = sizeof engine, .apply = no_apply};
     struct rguard_replica_options o = {.size = sizeof o,
-                                       .defaults = fixture_defaults(),
                                        .raft = &raft,
                                        .loop = &loop,
                                        .dir = f->dir,

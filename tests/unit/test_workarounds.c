@@ -729,7 +729,7 @@ TEST_WITH(test_d1_nobody_else_steps_down, setup, teardown)
 /* Node 3 has said that it has lost something. */
 static void let_learn(struct shell *s)
 {
-    shell_meet(s, 3, SHELL_NONCE(3), 0)->handshake.returning = 5;
+    shell_meet(s, 3, SHELL_NONCE(3))->handshake.returning = 5;
 }
 
 TEST_WITH(test_no_change_while_a_voter_recovers, setup, teardown)
@@ -740,7 +740,7 @@ TEST_WITH(test_no_change_while_a_voter_recovers, setup, teardown)
     let_learn(s);
     settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 5);
-    s->rep.peers.states[0].handshake.returning = 0;
+    rguard__peer_state(&s->rep.peers, 3)->handshake.returning = 0;
     settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 0);
 }
