@@ -6,11 +6,11 @@
 #include "shell.h"
 #include "unit.h"
 
-#define TERM       2u
-#define OURS       0xc1u /* cluster ids */
-#define THEIRS     0xc2u
-#define BOOT(id)   (0x2000u + 0x100u * (id)) /* even: this release */
-#define ABOUT_SIZE 64u
+#define TERM      2u
+#define OURS      0xc1u /* cluster ids */
+#define THEIRS    0xc2u
+#define BOOT(id)  (0x2000u + 0x100u * (id))
+#define HANDSHAKE 96u /* A handshake that lists no first members has so many bytes. */
 
 struct node
 {
@@ -43,8 +43,8 @@ static int setup(void **state)
 {
     struct pair *p = calloc(1, sizeof *p);
     *state = p;
-    shell_init(&p->a.s, 1, 2);
-    shell_init(&p->b.s, 2, 2);
+    shell_init_unmet(&p->a.s, 1, 2);
+    shell_init_unmet(&p->b.s, 2, 2);
     p->a.s.net.peers[0].nonce = p->b.boot = BOOT(2);
     p->b.s.net.peers[0].nonce = p->a.boot = BOOT(1);
     open_log(&p->a);
@@ -274,25 +274,6 @@ TEST_WITH(test_a_stranger_that_starts_anew, setup, teardown)
     assert_true(listens(&p->a));
     assert_true(hears(&p->b, RAFT_IO_APPEND_ENTRIES));
     assert_int_equal(cluster_of(&p->b), OURS);
-}
-
-/* Release 0.1 sends no handshake, and none is expected. A cluster that has an id refuses it. */
-TEST_WITH(test_first_release, setup, teardown)
-{
-    struct pair *p = *state;
-    struct node *n = &p->a;
-    write_both(p, 9);
-    n->s.net.peers[0].nonce = SHELL_NONCE(2);
-    assert_true(listens(n));
-    assert_true(rguard__may_send_to(&n->s.rep.peers, 2));
-    rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
-    for (unsigned messages = 1; messages <= 5; messages++) {
-        assert_false(listens(n));
-        assert_int_equal(n->s.rep.peers.refusals, messages);
-    }
-    assert_false(rguard__may_send_to(&n->s.rep.peers, 2));
-    assert_int_equal(complaints(n), 1);
-    assert_non_null(strstr(n->s.log, "upgrade it"));
 }
 
 /* ---- one has an id --------------------------------------------------------------------------- */
@@ -662,7 +643,7 @@ TEST_WITH(test_muted, setup, teardown)
 /* Any bytes, half of them small numbers, so that some are indexes. */
 static size_t scribble(uint8_t *body, size_t cap, uint64_t *rng)
 {
-    static const size_t usual[] = {8, 16, 32, ABOUT_SIZE};
+    static const size_t usual[] = {8, 16, 32, HANDSHAKE};
     size_t len = draw(rng) % 2 == 0 ? usual[draw(rng) % 4] : draw(rng) % cap;
     for (size_t at = 0; at + 8 <= cap; at += 8) {
         rguard__put64(body + at, draw(rng) >> (draw(rng) % 2 == 0 ? 56 : 0));
@@ -678,7 +659,7 @@ TEST_WITH(test_garbage, setup, teardown)
     struct pair *p = *state;
     struct node *n = &p->a;
     uint64_t rng = 11;
-    uint8_t body[ABOUT_SIZE + 16];
+    uint8_t body[HANDSHAKE + 16];
     write_both(p, 100);
     for (unsigned i = 0; i < 100000; i++) {
         if (i % 10 == 0) {
@@ -732,6 +713,195 @@ TEST_WITH(test_a_refusal_ends_with_the_id, setup, teardown)
     exchange(p);
     tick(p);
     assert_true(both_listen(p));
+}
+
+/* ---- releases -------------------------------------------------------------------------------- */
+
+enum { WORDS = HANDSHAKE / 8, VERSIONS_AT = 8, RELEASE_AT = VERSIONS_AT + 5 };
+
+/* Release 0.9 has sent these words as node 2 of the cluster OURS, with an engine of version 3. It
+ * has 9 entries, knows 7 to be committed, and asks for a reply. */
+static const uint64_t handshake_of_0_9[WORDS] = {
+    0x0000020100000001, 0x0003007c53b67e51, OURS, 0, 0, 7, 9, 0, 0, 0, 0, 0x1122334455667788};
+
+/* Gives @n the first @len bytes of that handshake, as one of @release and with zeros behind it. */
+static void hear_handshake(struct node *n, uint8_t release, size_t len)
+{
+    uint8_t body[HANDSHAKE + 16] = {};
+    for (size_t i = 0; i < WORDS; i++) {
+        rguard__put64(body + 8 * i, handshake_of_0_9[i]);
+    }
+    body[RELEASE_AT] = release;
+    rguard__on_frame(&n->s.rep, 2, RGUARD_FRAME_HANDSHAKE, body, len);
+}
+
+/* Gives node 1 entries and the id OURS, and lets it forget what it has sent and said. */
+static struct node *member_of_ours(struct pair *p)
+{
+    write_both(p, 9);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
+    reboot(&p->a, &p->b);
+    p->a.s.log[0] = '\0';
+    return &p->a;
+}
+
+static void assert_refused_as_old(struct node *n)
+{
+    assert_int_equal(kin(n), RGUARD_PEER_OLD_RELEASE);
+    assert_false(listens(n));
+    assert_false(rguard__may_send_to(&n->s.rep.peers, 2));
+    assert_false(rguard__peer_has_greeted(&n->s.rep.peers, 2));
+    assert_false(rguard__members_have_release(&n->s.rep.peers, RGUARD_OLDEST_RELEASE));
+    assert_int_equal(complaints(n), 1);
+    assert_non_null(strstr(n->s.log, "old_release"));
+    assert_non_null(strstr(n->s.log, "through 0.9, or stop all nodes"));
+    assert_int_equal(n->s.net.n_frames, 0);
+}
+
+TEST_WITH(test_the_handshake_of_0_9_is_accepted, setup, teardown)
+{
+    struct node *n = member_of_ours(*state);
+    hear_handshake(n, 0, HANDSHAKE);
+    assert_true(listens(n));
+    assert_int_equal(known_of(n)->release, 9);
+    assert_int_equal(known_of(n)->engine_version, 3);
+    assert_int_equal(known_of(n)->committed, 7);
+    assert_int_equal(known_of(n)->last, 9);
+    assert_int_equal(known_of(n)->build, handshake_of_0_9[WORDS - 1]);
+    assert_int_equal(complaints(n), 0);
+    assert_int_equal(n->s.net.frames[0].type, RGUARD_FRAME_HANDSHAKE);
+}
+
+/* Release 0.9 has 24 capability bits, and sends a peer only what those allow. */
+TEST_WITH(test_a_handshake_is_that_of_0_9_with_all_its_bits_and_a_release, setup, teardown)
+{
+    struct pair *p = *state;
+    rguard_replica *rep = &p->b.s.rep;
+    write_both(p, 9);
+    rguard__cluster_id_adopt(&rep->peers, OURS);
+    reboot(&p->b, &p->a);
+    rep->peers.identity.assigned = 0;
+    rep->apply.engine.version = 3;
+    rep->node.build = handshake_of_0_9[WORDS - 1];
+    p->b.s.raft.commit_index = 7;
+    rguard__handshake_send(&rep->peers, 1, true);
+    const struct fake_frame *sent = &p->b.s.net.frames[0];
+    assert_int_equal(sent->len, HANDSHAKE);
+    assert_int_equal(sent->body[RELEASE_AT], RGUARD_THIS_RELEASE);
+    sent->body[RELEASE_AT] = 0;
+    for (size_t at = 0; at < HANDSHAKE; at += 8) {
+        assert_int_equal(rguard__get64(sent->body + at),
+                         at == VERSIONS_AT ? 0x000300fc53b67e51 : handshake_of_0_9[at / 8]);
+    }
+}
+
+TEST_WITH(test_the_members_have_the_release_of_their_last_handshakes, setup, teardown)
+{
+    struct pair *p = *state;
+    struct node *n = member_of_ours(p);
+    const struct rguard_peers *ps = &n->s.rep.peers;
+    assert_false(rguard__members_have_release(ps, RGUARD_OLDEST_RELEASE));
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, OURS);
+    meet(p);
+    assert_true(rguard__members_have_release(ps, RGUARD_THIS_RELEASE));
+    assert_false(rguard__members_have_release(ps, RGUARD_THIS_RELEASE + 1));
+
+    n->s.net.peers[0].nonce = 0; /* Node 2 is down. */
+    assert_true(rguard__members_have_release(ps, RGUARD_THIS_RELEASE));
+
+    reboot(&p->b, n);
+    hear_handshake(n, 0, HANDSHAKE);
+    assert_true(rguard__members_have_release(ps, 9));
+    assert_false(rguard__members_have_release(ps, 10));
+}
+
+TEST_WITH(test_a_later_release_may_append_fields, setup, teardown)
+{
+    struct node *n = member_of_ours(*state);
+    hear_handshake(n, UINT8_MAX, HANDSHAKE + 16);
+    assert_true(listens(n));
+    assert_int_equal(known_of(n)->release, UINT8_MAX);
+    assert_int_equal(known_of(n)->engine_version, 3);
+    assert_int_equal(known_of(n)->build, handshake_of_0_9[WORDS - 1]);
+}
+
+/* Each old process replaces one that was accepted, and is replaced by another such. */
+TEST_WITH(test_a_handshake_that_ends_before_the_build_is_refused, setup, teardown)
+{
+    struct pair *p = *state;
+    struct node *n = member_of_ours(p);
+    for (size_t len = RGUARD_HANDSHAKE_BYTES; len < HANDSHAKE; len++) {
+        reboot(&p->b, n);
+        hear_handshake(n, 0, HANDSHAKE);
+        assert_true(listens(n));
+        fake_channel_drain(&n->s.net, 0);
+        n->s.log[0] = '\0';
+
+        reboot(&p->b, n);
+        hear_handshake(n, 0, len);
+        hear_handshake(n, 0, len);
+        assert_refused_as_old(n);
+    }
+}
+
+/* With a list of first members, the handshake of 0.8 is longer than the shortest one of 0.9. */
+TEST_WITH(test_a_first_member_is_not_taken_for_the_build, setup, teardown)
+{
+    struct pair *p = *state;
+    struct node *n = member_of_ours(p);
+    uint8_t body[HANDSHAKE + 2 * 8] = {};
+    rguard__put64(rguard__put64(rguard__put64(body, handshake_of_0_9[0]), 0), OURS);
+    p->b.s.rep.peers.first = (struct rguard_first_members){.n = 2, .voters = 3, .ids = {1, 2}};
+    uint8_t *build = rguard__first_members_put(&p->b.s.rep.peers, body + RGUARD_HANDSHAKE_BYTES);
+    assert_ptr_equal(rguard__put64(build, 5), body + sizeof body);
+    rguard__on_frame(&n->s.rep, 2, RGUARD_FRAME_HANDSHAKE, body, sizeof body - 8);
+    assert_refused_as_old(n);
+    reboot(&p->b, n);
+    rguard__on_frame(&n->s.rep, 2, RGUARD_FRAME_HANDSHAKE, body, sizeof body);
+    assert_true(listens(n));
+    assert_int_equal(known_of(n)->build, 5);
+}
+
+/* Release 0.1 sends no handshake. It is refused even by a node whose directory has no id either. */
+TEST_WITH(test_an_odd_nonce_is_refused, setup, teardown)
+{
+    struct pair *p = *state;
+    struct node *n = &p->a;
+    write_both(p, 9);
+    n->s.net.peers[0].nonce = BOOT(2) + 1;
+    assert_false(listens(n));
+    hear_handshake(n, 0, HANDSHAKE);
+    assert_refused_as_old(n);
+    assert_int_equal(cluster_of(n), 0);
+    meet(p);
+    assert_true(both_listen(p));
+}
+
+TEST_WITH(test_no_frame_of_an_old_release_has_any_effect, setup, teardown)
+{
+    static rguard_replica before;
+    struct pair *p = *state;
+    struct node *n = member_of_ours(p);
+    uint64_t rng = 5;
+    uint8_t body[512];
+    for (unsigned is_odd = 0; is_odd < 2; is_odd++) {
+        n->s.net.peers[0].nonce = BOOT(2) + is_odd;
+        n->s.log[0] = '\0';
+        hear_handshake(n, 0, is_odd ? HANDSHAKE : RGUARD_HANDSHAKE_BYTES);
+        memcpy(&before, &n->s.rep, sizeof before);
+        n->s.net.now_ms++;
+        hear_handshake(n, 0, HANDSHAKE);
+        assert_false(hears(n, RAFT_IO_APPEND_ENTRIES));
+        for (uint16_t type = 0; type < 128; type++) {
+            for (size_t len = 0; len <= sizeof body; len += 4) {
+                (void)scribble(body, sizeof body, &rng);
+                rguard__on_frame(&n->s.rep, 2, type, body, len);
+            }
+        }
+        assert_int_equal(n->s.n_got + n->s.net.n_work, 0);
+        assert_memory_equal(&n->s.rep, &before, sizeof before);
+        assert_refused_as_old(n);
+    }
 }
 
 int main(void)
