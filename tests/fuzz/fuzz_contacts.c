@@ -3,7 +3,8 @@
  *
  * Byte 0 says what this node is (NAMED, LEADS); then events: a byte that is the type of a frame, the length of its
  * body, the body; or one of enum event. Whatever comes, the log stays as it is, an id is never
- * exchanged for another one, and no frame is answered by more than two. */
+ * exchanged for another one, no frame is answered by more than two, and a peer of an old release
+ * gets no answer. */
 #include "fuzz.h"
 
 #include "disk_sim.h"
@@ -202,6 +203,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                    type == RGUARD_FRAME_DISK_FULL || type == RGUARD_FRAME_READ_QUERY ||
                    type == RGUARD_FRAME_READ_ANSWER) {
             rguard__on_frame(&node.rep, 2, type, data + at, len);
+            RGUARD_ASSERT(node.sent == 0 ||
+                          rguard__peer_status(&node.rep.peers, 2) != RGUARD_PEER_OLD_RELEASE);
             rguard__read_index_process(&node.rep.peers);
         }
         at += len;

@@ -75,7 +75,7 @@ static void start(rguard_replica *rep)
     struct rguard_peer_state *leader = rguard__peer_record(&rep->peers, LEADER);
     leader->boot.serial = 1;
     leader->boot.status = RGUARD_PEER_SAME_CLUSTER;
-    leader->handshake.can = RGUARD_CAN_FORWARD;
+    leader->handshake.release = RGUARD_THIS_RELEASE;
     rep->submits.session.client = rep->submits.session.index = 1;
     for (unsigned i = 0; i < COMMANDS; i++) {
         node.commands[i] = (struct rguard_request){.data = "", .done = on_done};
