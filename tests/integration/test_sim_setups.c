@@ -25,9 +25,8 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("both_states_rot", "no_state_left");
     rests_on("wrong_address_and_dead_link", "wrong_address");
     rests_on("late_founder_is_needed", "late_founder");
-    rests_on("old_log_takes_space", "log_takes_space");
     rests_on("majority_needs_full_backlog", "slow_majority");
-    rests_on("old_defaults_replay", "replays");
+    rests_on("short_backlog_is_applied", "replays");
     rests_on("promotion_keeps_lead", "promoting");
     rests_on("fault_between_load_crashes", "load_again");
     rests_on("reload_follows_failed_save", "reload_after_save");
@@ -183,6 +182,18 @@ TEST(a_snapshot_is_due_by_what_it_costs)
                               "--schedule tests/sim/schedules/copies_count_as_linked.sched "
                               "--verbose | grep -ac 'the snapshot shares none of its'"),
                      0);
+}
+
+/* The id is given in two steps, so a member that is down holds it up. */
+TEST(a_cluster_without_an_id_gets_one)
+{
+    expect(GREEN, "", "--profile no_id --seeds 40");
+    assert_int_equal(
+        simulate("",
+                 "--schedule tests/sim/schedules/id_waits_for_all_members.sched --verbose | "
+                 "sed '1,/---- kill 3 10/d' | grep -c 'member of cluster'"),
+        0);
+    assert_string_equal(sh_output, "3\n");
 }
 
 TEST(founding)
