@@ -144,7 +144,7 @@ class Nodes(ChaosTest):
         self.assertEqual(set(os.listdir(self.home / "chaos-reports")), {"junit.xml", "s.log", "snapshot-restart.log"})
         self.assertRegex(self.said, "snapshot-restart +passed")
         for report in self.said, (self.home / "chaos-reports/junit.xml").read_text():
-            self.assertIn("Options: defaults=900 election_ms=300 heartbeat_ms=30 on_repeat=tolerate watch=1", report)
+            self.assertIn("Options: election_ms=300 heartbeat_ms=30 on_repeat=reject_deadly watch=1", report)
 
     def test_a_low_rate_prolongs_the_waits(self):
         """The load begins with twenty writes, which take two seconds."""
@@ -193,12 +193,9 @@ class Nodes(ChaosTest):
         self.assertIn("node 3 was expected to have a violation", cases["in-vain"][0].get("message"))
 
     def test_an_injected_overrun_that_was_found_excuses_no_divergence(self):
-        script = """start_cluster; load_start; await_acks 60; pick_follower; arm $FOLLOWER kv/apply '1*overrun(16)'
-                    await 'a violation' logged $FOLLOWER violation=; await_caught_up $FOLLOWER
-                    kill_node $FOLLOWER; start $FOLLOWER; await 'a divergence' logged $FOLLOWER violation=digest
-                    check_violations; skip no"""
-        failure = self.failures({"s": script}, "--node", ENGINE + " --snapshot-threshold 20",
-                                ENGINE="arena restores-less")["s"]
+        script = """start_cluster; arm 3 kv/apply '1*overrun(16)'; load_start; await 'a violation' logged 3 violation=
+                    await 'a divergence' logged 3 violation=digest; check_violations; skip no"""
+        failure = self.failures({"s": script}, "--node", ENGINE + " --digest-every 20", ENGINE="arena strays")["s"]
         self.assertIn("no failpoint has injected: violation=digest", failure)
 
     def test_a_misspelt_variable_node_or_number_fails_the_script(self):
@@ -234,7 +231,7 @@ class Snapshots(ChaosTest):
 
     def test_a_program_that_writes_no_trace_fails(self):
         wrapper = self.home / "untraced"
-        wrapper.write_text(f'#!/bin/sh\nexec {NODE} "$@" --trace {self.home}/elsewhere.$$\n')
+        wrapper.write_text(f'#!/bin/sh\nexec {NODE} "$@" --trace elsewhere.$$\n')
         wrapper.chmod(0o755)
         case = self.chaos(1, {}, "snapshot-restart", "--node", shlex.quote(str(wrapper)))["snapshot-restart"]
         self.assertIn("does not heed --trace", case[0].get("message"))

@@ -207,7 +207,7 @@ static int open_cluster(struct cv_cluster *c, const struct cv_options *unfilled)
 /* Returns true if the program is tested with its own timeouts, as every service is. */
 static bool ships_timeouts(const struct cv_node_options *said)
 {
-    return said_number(said, " service=", 0) != 0;
+    return said_number(said, "service=", 0) != 0;
 }
 
 /* Adapts the load and the timeouts to the program. It may also overrule the flags with timeouts of
@@ -215,8 +215,8 @@ static bool ships_timeouts(const struct cv_node_options *said)
 static void adapt(struct cv_cluster *c, struct cv_options *o)
 {
     struct cv_text line = {0};
-    o->election_ms = said_number(&c->node_options, " election_ms=", c->election_ms);
-    o->heartbeat_ms = said_number(&c->node_options, " heartbeat_ms=", c->heartbeat_ms);
+    o->election_ms = said_number(&c->node_options, "election_ms=", c->election_ms);
+    o->heartbeat_ms = said_number(&c->node_options, "heartbeat_ms=", c->heartbeat_ms);
     if (o->timeouts == CV_TIMEOUTS_CHOSEN && o->election_ms != c->election_ms) {
         o->timeouts = CV_TIMEOUTS_GIVEN;
     }

@@ -66,7 +66,7 @@ void kv_reply_result(const void *result, struct resp_out *out);
 /* The callback of kv_each_key(). @key is NULL if command @c touches all keys. */
 typedef void (*kv_key_cb)(void *user, const struct kv_command *c, const struct kv_slice *key);
 
-/* Calls @visit for each key of @entry, which is a well-formed short command or transaction. @argv
+/* Calls @visit for each key of @entry, which the server has encoded, and not read from a log. @argv
  * is scratch space for KV_MAX_WORDS slices. */
 void kv_each_key(const void *entry, struct kv_slice *argv, kv_key_cb visit, void *user);
 
