@@ -145,6 +145,6 @@ static-check: $(BUILD)/has-installed static
 	@RGUARD_STATIC=$(BUILD)/static/rguard-kv RGUARD_TESTING_BIN=$(BUILD)/static \
 	    python3 -B tests/lib/suite.py tests/integration/test_statefulset.py
 
-bare-install: $(BUILD)/has-bare $(BUILD)/has-lintian deb dist release-4f00214
+bare-install: $(BUILD)/has-bare $(BUILD)/has-lintian deb dist
 	lintian --fail-on error,warning $(BUILD)/deb/*.changes
 	@bash tests/lib/bare.sh $(BUILD) $(DIST) '$(NEEDED_installed)'

@@ -99,6 +99,17 @@ class Release08(StatusTest):
         member.start(NO_WATCHDOG, peers(nodes))
         until(lambda: member.send("?") == "0", "a cluster")
 
+    def test_the_status_does_not_know_whether_an_old_majority_takes_writes(self) -> None:
+        node, second, third = nodes = [MainNode(self, id) for id in (1, 2, 3)]
+        node.start(NO_WATCHDOG, peers(nodes), NOTIFY_SOCKET=None)
+        with self.old(second, [node]), self.old(third, [node]):
+            def codes() -> list[str]:
+                return [trouble["code"] for trouble in status(node.address)["troubles"]]
+
+            until(lambda: codes().count("old_release") == 2, "both old members")
+            self.assertIsNone(status(node.address)["takes_writes"])
+            self.assertNotIn("no_election", codes())
+
 
 class Release01(Release08):
     """This release sends no handshake. Its nonce is odd."""

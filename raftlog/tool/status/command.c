@@ -209,7 +209,8 @@ static int show_status(struct st_options *o)
     if (d.is_blind) {
         return has_asked ? st_complain_of_silence(o, &survey) : ST_EXIT_FAILED;
     }
-    return !d.takes_writes && !d.of_hosts ? EXIT_NO_WRITES : d.troubles > 0 ? EXIT_TROUBLE : 0;
+    const bool refuses_writes = !d.takes_writes && !d.of_hosts && !d.is_mostly_old;
+    return refuses_writes ? EXIT_NO_WRITES : d.troubles > 0 ? EXIT_TROUBLE : 0;
 }
 
 static int operate(struct st_options *o, st_step *step)

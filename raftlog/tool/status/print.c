@@ -180,6 +180,10 @@ static void print_summary(FILE *to, const struct st_diagnosis *d)
         return;
     }
     fprintf(to, "\nCluster %016" PRIx64, d->cluster);
+    if (d->is_mostly_old) {
+        fputs(" has a majority of an old release, which may or may not take writes.\n", to);
+        return;
+    }
     if (!d->takes_writes) {
         fputs(" takes no writes", to);
     } else if (spare == 0) {
@@ -353,13 +357,14 @@ void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnos
     }
     snprintf(cluster, sizeof cluster, "%016" PRIx64, d->cluster);
     const bool has_voters = !d->of_hosts && !d->is_blind;
-    json_object *all = JSON_OBJECT({"takes_writes", has_voters ? json_flag(d->takes_writes) : NULL},
-                                   {"cluster", d->cluster != 0 ? json_text(cluster) : NULL},
-                                   {"leader", d->leader != NULL ? json_uint(d->leader->id) : NULL},
-                                   {"survives", number_if(d->survives, d->takes_writes)},
-                                   {"voters", number_if(d->voters, has_voters)},
-                                   {"working_voters", number_if(d->working, has_voters)},
-                                   {"members", members}, {"troubles", troubles}, {"notes", notes});
+    json_object *all = JSON_OBJECT(
+        {"takes_writes", has_voters && !d->is_mostly_old ? json_flag(d->takes_writes) : NULL},
+        {"cluster", d->cluster != 0 ? json_text(cluster) : NULL},
+        {"leader", d->leader != NULL ? json_uint(d->leader->id) : NULL},
+        {"survives", number_if(d->survives, d->takes_writes)},
+        {"voters", number_if(d->voters, has_voters)},
+        {"working_voters", number_if(d->working, has_voters)}, {"members", members},
+        {"troubles", troubles}, {"notes", notes});
     json_print(to, all, JSON_COMPACT);
 }
 

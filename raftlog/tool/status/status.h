@@ -242,6 +242,8 @@ struct st_diagnosis
     /* It goes on taking writes after this many more voters are lost, whichever they are. */
     unsigned survives;
     bool takes_writes;
+    /* True if nobody is seen to lead, but a majority runs an old release, and may well take writes. */
+    bool is_mostly_old;
     bool is_blind;   /* No node has answered. */
     unsigned absent; /* This many members have not answered as such. */
     bool is_split;   /* A node of another cluster is at a member's address, or calls a member. */
