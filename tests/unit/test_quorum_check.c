@@ -169,7 +169,6 @@ TEST_SHELL(each_question_takes_its_own_part_of_the_last_reply)
     }
 }
 
-/* That is how a follower of 0.8 replies. */
 TEST_SHELL(a_leader_counts_no_yes_of_a_follower_that_hears_no_majority_without_it)
 {
     begin_spared();
