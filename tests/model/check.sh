@@ -46,12 +46,10 @@ unsafe OFF=ACKS TERMS=2
 END
     sed 's/safe /&election /' <<'END'
 safe CRASHES=1 WIPES=1
-safe CRASHES=1 WIPES=1 OLD=1
 
 unsafe OFF=OWN_VOTE CRASHES=1 TERMS=1
 unsafe OFF=ANSWER CRASHES=1 TERMS=1
 unsafe OFF=NONCE CRASHES=1 WIPES=1
-unsafe OFF=OLD_PEER CRASHES=1 WIPES=1 OLD=1
 END
     sed 's/safe /&founders /' <<'END'
 safe MISTYPED=1 RESTARTS=2 WIPES=1

@@ -16,13 +16,11 @@
  *
  *     CRASHES   how often a node loses its memory
  *     WIPES     how often a node loses its disk too
- *     OLD       the nodes, as bits, that run a release without boot nonces in votes
  *
  * OFF names one rule that is switched off. Each comment below says what then happens. */
 #define OWN_VOTE 1 /* Rule 1: a candidate leads before its own vote is durable. */
 #define NONCE    2 /* Rule 2: a candidate counts a vote that an earlier process has asked for. */
-#define OLD_PEER 3 /* Rule 2: a request leaves early for a voter of an old release too. */
-#define ANSWER   4 /* A voter answers before its vote is durable. */
+#define ANSWER   3 /* A voter answers before its vote is durable. */
 
 #ifndef OFF
 #define OFF 0
@@ -32,9 +30,6 @@
 #endif
 #ifndef WIPES
 #define WIPES 0
-#endif
-#ifndef OLD
-#define OLD 0
 #endif
 #ifndef TERMS
 #define TERMS 2
@@ -58,9 +53,7 @@ byte crashes, wipes;
 /* This records which terms have had a leader. */
 byte led;
 
-#define IS_DURABLE(n)  (term[n] == disk_term[n] && vote[n] == disk_vote[n])
-#define USE_NONCES(j)  (((OLD >> i) & 1) == 0 && ((OLD >> (j)) & 1) == 0)
-#define ASKS_EARLY(j)  (USE_NONCES(j) || OFF == OLD_PEER && ((OLD >> i) & 1) == 0)
+#define IS_DURABLE(n) (term[n] == disk_term[n] && vote[n] == disk_vote[n])
 
 #define store(n) \
     disk_term[n] = term[n]; \
@@ -90,7 +83,7 @@ byte led;
 #define VOTES(j) granted[PAIR(i, j, term[i])]
 #define WIN(j) \
     :: d_step { role[i] == CANDIDATE && (IS_DURABLE(i) || OFF == OWN_VOTE) && \
-                (USE_NONCES(j) && OFF != NONCE -> VOTES(j) & OWN(i) : VOTES(j)) != 0 -> \
+                (OFF != NONCE -> VOTES(j) & OWN(i) : VOTES(j)) != 0 -> \
         role[i] = LEADER; \
         assert(((led >> term[i]) & 1) == 0); led = led | (1 << term[i]); \
         assert(WIPES > 0 || (VOTES(j) & OWN(i)) != 0) }
@@ -112,13 +105,10 @@ end:
     do
     /* Where all nodes are alike, it does not matter who campaigns first. */
     :: d_step { role[i] != LEADER && !returning[i] && IS_DURABLE(i) && term[i] < TERMS &&
-                (i == 0 || OLD != 0 || nonce[0] + term[0] > 0) ->
+                (i == 0 || nonce[0] + term[0] > 0) ->
         term[i]++; vote[i] = i + 1; role[i] = CANDIDATE;
-        if :: ASKS_EARLY(a) -> ask(a) :: else fi;
-        if :: ASKS_EARLY(b) -> ask(b) :: else fi }
-    :: d_step { !IS_DURABLE(i) ->
-        store(i);
-        if :: role[i] == CANDIDATE -> ask(a); ask(b) :: else fi }
+        ask(a); ask(b) }
+    :: d_step { !IS_DURABLE(i) -> store(i) }
 
     GRANTS(a, 1)
     GRANTS(a, 2)

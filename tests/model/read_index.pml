@@ -14,7 +14,7 @@
  *
  *     VOTERS    3 or 5
  *     READER    the node that reads: 0, or the follower 1
- *     ENTRY     1 if node 0 appends its entry, whose commit confirms rounds too, as release 0.1 needs
+ *     ENTRY     1 if node 0 appends its entry, whose commit confirms rounds too
  *
  * OFF names one rule that is switched off. Each comment below says what then happens. */
 #define LATER_ROUND 1 /* A confirmed round confirms those that have begun since. */
