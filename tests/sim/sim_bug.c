@@ -128,10 +128,12 @@ void bug_boot(struct node *n)
     n->was_recovering =
         true; /* The last process may have died in the event that stored an entry. */
     const uint64_t bit = UINT64_C(1) << n->id;
+    const bool lacks_history = n->crash.magic != 0 && n->image.history.doublings == 0;
     n->met_bug = n->met_damage = n->unjudged_result = false;
     for (struct bug *b = n->w->bugs.each; b < n->w->bugs.each + n->w->bugs.n; b++) {
         b->running = (b->running & ~bit) | (b->installed & bit);
         b->tolerated &= ~bit;
+        b->had_their_time |= lacks_history && n->crash.v.index == b->index ? bit : 0;
         b->failures_at_boot[n->id - 1] = b->failures[n->id - 1];
     }
 }
@@ -220,6 +222,7 @@ static int strike(struct node *n, struct bug *b)
     }
     if (b->kind == BUG_TIMEOUT) {
         h->doublings += b->index <= h->slow_index || h->doublings == 0;
+        b->had_their_time |= (uint64_t)(h->doublings > 1) << n->id;
         h->slow_index = MAX(h->slow_index, b->index);
         guarded_finding(n, &(struct rguard_violation){.kind = RGUARD_V_TIMEOUT});
     }

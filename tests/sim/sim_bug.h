@@ -56,6 +56,8 @@ struct bug
     /* For each node: when this bug first and last failed an apply, by that node's clock, and how often. */
     uint64_t first_struck[MAX_NODES], last_struck[MAX_NODES];
     unsigned strikes[MAX_NODES];
+    /* These nodes have timed out under a doubled timeout, or had no history of restarts to double it by. */
+    uint64_t had_their_time;
     bool counts; /* Some node has had the result in a state that clients may see. */
 };
 

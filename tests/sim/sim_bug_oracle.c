@@ -49,12 +49,13 @@ void oracle_undone(struct world *w, uint64_t index)
                UINT(index));
 }
 
-/* Returns true if @b has struck node @id a second time, and an error has had its time to pass. A look at the
- * clock may be a few ms ahead. */
+/* Returns true if @b has struck node @id a second time, an error has had its time to pass, and a timeout
+ * has been doubled. A look at the clock may be a few ms ahead. */
 static bool has_lasted_on(const struct bug *b, uint64_t id)
 {
     const vtime time = b->last_struck[id - 1] - b->first_struck[id - 1];
-    return b->strikes[id - 1] > 1 && (b->kind != BUG_ERROR || time >= (ERROR_MS - 10) * MS);
+    return b->strikes[id - 1] > 1 && (b->kind == BUG_ERROR ? time >= (ERROR_MS - 10) * MS
+                                                           : (b->had_their_time >> id & 1) != 0);
 }
 
 /* Returns true if that holds for each member that was sent the entry. The members that a later entry adds or
