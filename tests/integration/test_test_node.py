@@ -179,10 +179,10 @@ class Measured(ClusterTest):
         self.converge(0, "1/1 raftguard runs correct", "no-snapshots no-digest", "kill")
         self.check_is_in_every_report("The engine has no snapshots to check.", "skipped", "skipped")
         for name in "report.txt", "report.html", "table.md", "summary.svg", "junit.xml":
-            self.assertRegex(Path("out", name).read_text(), "Options of your node: election_ms=150")
+            self.assertRegex(Path("out", name).read_text(), "Options of your node: defaults=900 election_ms=150")
             self.assertIn("replicas were compared only by check()", Path("out", name).read_text())
         run = json.loads(Path("out/run.json").read_text())
-        self.assertRegex(run["rows"][0]["node_options"], r"^election_ms=150 .* watch=1 engine.digest=NULL$")
+        self.assertRegex(run["rows"][0]["node_options"], r"^defaults=900 .* watch=1 engine.digest=NULL$")
         self.assertEqual((run["rows"][0]["compared_by"], run["config"]["offered_per_node_per_s"]), ("check", 1000))
 
     def test_a_replica_that_differs_is_found_without_a_digest(self):

@@ -112,7 +112,7 @@ class Quick(Case):
         self.run_it(0, "--ubsan", "env 'ENGINE=silent no-digest' ./notes-ubsan", "--rate", "200")
         for name in "report.txt", "junit.xml", "report.sarif":
             self.assertRegex((self.home / "out" / name).read_text(),
-                             r"(?s)Options under ubsan: election_ms=.*watch=1.*compared only by check\(\)")
+                             r"(?s)Options under ubsan: defaults=900 .*watch=1.*compared only by check\(\)")
         self.run_it(1, "--ubsan", "env 'ENGINE=durable cannot-load silent' ./notes-ubsan")
         self.assertIn("its trace shows a start from the empty state", self.printed)
 
