@@ -109,7 +109,8 @@ int rguard__exit_status(void)
     return exit_status;
 }
 
-uint64_t rguard__exit_used_ns(void)
+/* Returns how many ns of processor time the exiting thread has used. */
+static uint64_t used_ns(void)
 {
     return rguard__clock_ns(exiting_clock);
 }
@@ -132,14 +133,14 @@ void rguard__exit_park(void)
 /* Less than a millisecond of processor time in a second does not count as progress. */
 void rguard__exit_stand_by(void)
 {
-    uint64_t used_ns = 0;
+    uint64_t before_ns = 0;
     for (unsigned idle_s = 0; idle_s < STUCK_S && part != RGUARD__PART_EXITS;) {
         struct timespec left = {1, 0};
         while (syscall(SYS_nanosleep, &left, &left) != 0) {
         }
-        const uint64_t now_ns = rguard__exit_used_ns();
-        idle_s = now_ns - used_ns < 1000000u ? idle_s + 1 : 0;
-        used_ns = now_ns;
+        const uint64_t now_ns = used_ns();
+        idle_s = now_ns - before_ns < 1000000u ? idle_s + 1 : 0;
+        before_ns = now_ns;
     }
 }
 

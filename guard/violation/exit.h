@@ -84,8 +84,6 @@ bool rguard__exit_can_join_workers(void);
 bool rguard__exit_begin(int status);
 /* Returns the status that the process ends with. */
 int rguard__exit_status(void);
-/* Returns how many ns of processor time the exiting thread has used. */
-uint64_t rguard__exit_used_ns(void);
 
 /* Returns true if the process exits, and the calling thread is to be parked at a fault. */
 bool rguard__exit_parks_at_fault(void);

@@ -62,7 +62,7 @@ size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, 
     if (!known) {
         return RGUARD_MAX_ADDRESS; /* That is the longest body of a HELLO. */
     }
-    return type == RAFT_IO_INSTALL_SNAPSHOT ? cfg->max_snapshot : cfg->max_frame;
+    return cfg->max_frame;
 }
 
 int64_t rguard__frame_measure(const struct rguard_channel_config *cfg, bool known,

@@ -57,9 +57,6 @@ enum {
 /* A frame has room for the largest entry, behind a full chunk of smaller ones and their headers. */
 #define RGUARD_MAX_FRAME (RGUARD_LARGEST_ENTRY + RGUARD_FRAME_CHUNK + (1u << 20))
 
-/* A peer that does not support chunks gets a snapshot in one frame, of at most this many bytes. */
-#define RGUARD_MAX_ONE_PIECE ((size_t)1 << 30)
-
 /* Every frame begins with a header of this many bytes. */
 #define RGUARD_FRAME_HEAD 40u
 /* The body of an outgoing frame has at most this many parts. */

@@ -22,8 +22,7 @@
 #include <string.h>
 #include <sys/param.h>
 
-/* Sends are refused while this many bytes wait for one peer. InstallSnapshot frames do
- * not count. */
+/* Sends are refused while this many bytes wait for one peer. */
 #define MAX_QUEUED   (64u << 20)
 #define LEAST_BUFFER 4096u
 /* A connection ends this many ms after a write has failed. */
@@ -260,9 +259,7 @@ int rguard__connection_send(struct connection *conn, struct rguard_frame f, cons
     }
     p->sent = sent;
     p->user = user;
-    /* A snapshot does not count towards MAX_QUEUED, so that heartbeats can still be queued after
-     * it. */
-    p->counts = f.type == RAFT_IO_INSTALL_SNAPSHOT ? 0 : len;
+    p->counts = len;
     conn->queued += p->counts;
     *conn->waiting_end = p;
     conn->waiting_end = &p->next;

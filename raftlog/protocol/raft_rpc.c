@@ -57,9 +57,7 @@ static int send_frame(struct rguard_peers *ps, const struct raft_message *m, uns
                            (parts = encode(&ps->out, m, first, n, iov, 1), ps->out.bytes),
                            ps->out.len);
     iov[parts] = (struct iovec){nonce, rguard__vote_nonce_put(ps, m, nonce)};
-    if (m->type == RAFT_IO_INSTALL_SNAPSHOT) {
-        iov[parts] = (struct iovec){m->install_snapshot.data.base, m->install_snapshot.data.len};
-    } else if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT) {
+    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT) {
         iov[parts] = (struct iovec){fitness, rguard__fitness_put(ps, m->server_id, fitness)};
     }
     return ps->node->net->send(ps->node->channel, m->server_id, (uint16_t)m->type, iov,
@@ -90,11 +88,6 @@ int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
     unsigned first = 0;
     if (m->type == RAFT_IO_REQUEST_VOTE) {
         rguard__vote_request_keep(ps, m);
-    }
-    struct rguard_peer_state *c =
-        m->type == RAFT_IO_INSTALL_SNAPSHOT ? rguard__peer_state(ps, m->server_id) : NULL;
-    if (c != NULL) {
-        c->sent_snapshot = m->install_snapshot.last_index;
     }
     rguard__reach(ps, m->server_id);
     do {

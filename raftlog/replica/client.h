@@ -17,8 +17,6 @@ struct rguard_requests
     uint64_t old_member;
     /* The last command that was refused for such a member needed this version, at this time (ms). */
     uint64_t refused_version, refused_ms;
-    /* True if a command in the present row of a service's commands has found no such member. */
-    bool members_are_checked;
     /* These proposals are with libraft and not answered yet, in the order of the log. */
     TAILQ_HEAD(rguard_proposals, rguard_propose_req) pending;
     /* The structs of finished proposals are kept in this list for reuse. */
@@ -27,11 +25,5 @@ struct rguard_requests
      * count. The list is in the order of the log. */
     struct rguard_propose_req *waiting, *waiting_last;
 };
-
-/* Ends a row of a service's commands, so that the next one checks the members' versions again. */
-static inline void rguard__row_of_commands_ends(struct rguard_requests *r)
-{
-    r->members_are_checked = false;
-}
 
 #endif

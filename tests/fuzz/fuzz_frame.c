@@ -26,7 +26,7 @@ static void open_and_seal(const uint8_t *bytes, size_t len)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const struct rguard_channel_config config = {.max_frame = 10000, .max_snapshot = 20000};
+    const struct rguard_channel_config config = {.max_frame = 20000};
     for (size_t at = 0;;) {
         int64_t n = rguard__frame_measure(&config, at > 0, data + at, size - at);
         RGUARD_ASSERT(n <= RGUARD_FRAME_HEAD + (at > 0 ? 20000 : RGUARD_QUERY_BYTES));

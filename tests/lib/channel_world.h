@@ -154,7 +154,6 @@ static inline int open_node(struct node *n, const char *address, uint64_t nonce,
     config.nonce = nonce;
     config.address = address;
     config.max_frame = max_frame;
-    config.max_snapshot = 2 * max_frame;
     config.events = (struct rguard_channel_events){.user = n,
                                                    .frame = on_frame,
                                                    .handover = on_handover,

@@ -106,7 +106,7 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
         world_fail(w, RUN_SAFETY, "node %u is %s and sends a message of type %u",
                    (unsigned)c->cfg.id, guarded_state(c->n), type);
     }
-    if (len > (type == RAFT_IO_INSTALL_SNAPSHOT ? c->cfg.max_snapshot : c->cfg.max_frame)) {
+    if (len > c->cfg.max_frame) {
         return RGUARD_ETOOBIG;
     }
     oracle_message(c->n, to, type, iov, n);
@@ -182,8 +182,7 @@ static const char *frame_name(uint16_t type)
 /* Counts a snapshot that begins to arrive, and describes the frame in the trace. */
 static void describe(struct world *w, const struct rguard_frame *f)
 {
-    w->count.installs += f->type == RAFT_IO_INSTALL_SNAPSHOT ||
-                         (f->type == RGUARD_FRAME_PART && rguard__get64(f->body + 32) == 0);
+    w->count.installs += f->type == RGUARD_FRAME_PART && rguard__get64(f->body + 32) == 0;
     if (!w->notes) {
         return;
     }

@@ -90,7 +90,7 @@ TEST_WITH(test_raw_peer_can_talk, setup, teardown)
     struct raw r;
     raw_hello(&r);
     raw_frame(&r, SOME_TYPE, 3, NONCE(3), 100);
-    raw_frame(&r, RAFT_IO_INSTALL_SNAPSHOT, 3, NONCE(3), 2 * MAX_FRAME);
+    raw_frame(&r, SOME_TYPE, 3, NONCE(3), MAX_FRAME);
     int fd = raw_connect(w->b.address);
     /* In pieces of one byte first: a frame may arrive in any number of them. */
     for (size_t i = 0; i < 200; i++) {
@@ -101,7 +101,7 @@ TEST_WITH(test_raw_peer_can_talk, setup, teardown)
     assert_false(raw_dropped(w, fd, r.bytes + 200, r.len - 200));
     assert_int_equal(w->b.frames, 2);
     assert_int_equal(w->b.last_peer, 3);
-    assert_int_equal(w->b.last_len, 2 * MAX_FRAME);
+    assert_int_equal(w->b.last_len, MAX_FRAME);
     assert_int_equal(w->b.c->ops->nonce(w->b.c, 3), NONCE(3));
     close(fd);
     assert_still_works(w);

@@ -18,16 +18,16 @@ static void enquire(struct world *w)
  * the content. */
 static void assert_carries_all(struct world *w)
 {
-    static const unsigned sizes[] = {HEAD,     16383,          16384,    16385,
-                                     2u << 20, (2u << 20) + 1, 7u << 20, HEAD + 1};
-    static uint64_t body[LARGE_FRAME / 4];
+    static const unsigned sizes[] = {HEAD,     16383,          16384,       16385,
+                                     2u << 20, (2u << 20) + 1, LARGE_FRAME, HEAD + 1};
+    static uint64_t body[LARGE_FRAME / 8];
     uint64_t rng = 1;
     for (size_t i = 0; i < sizeof body / sizeof body[0]; i++) {
         body[i] = draw(&rng);
     }
     w->sent_ok = 0;
     for (size_t i = 0; i < 8; i++) {
-        assert_int_equal(send_bytes(&w->a, 2, RAFT_IO_INSTALL_SNAPSHOT, body, sizes[i] - HEAD), 0);
+        assert_int_equal(send_bytes(&w->a, 2, SOME_TYPE, body, sizes[i] - HEAD), 0);
     }
     AWAIT(w, w->b.frames == 8 && w->sent_ok == 8)
     assert_int_equal(w->b.last_len, 1);

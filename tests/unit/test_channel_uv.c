@@ -30,7 +30,6 @@ TEST_WITH(test_frames_in_order, setup, teardown)
                                            .nonce = NONCE(22),
                                            .address = w->b.address,
                                            .max_frame = MAX_FRAME,
-                                           .max_snapshot = MAX_FRAME,
                                            .events = {.user = &w->b,
                                                       .frame = on_ordered,
                                                       .handover = on_handover,
@@ -106,16 +105,14 @@ TEST_WITH(test_what_peers_know_of_each_other, setup, teardown)
 TEST_WITH(test_what_cannot_be_sent, setup, teardown)
 {
     struct world *w = *state;
-    static uint8_t body[2 * MAX_FRAME + 1];
+    static uint8_t body[MAX_FRAME + 1];
     assert_int_equal(send_bytes(&w->a, 99, SOME_TYPE, body, 1), -ENOTCONN);
     assert_int_equal(send_bytes(&w->b, 3, SOME_TYPE, body, 1), -ENOTCONN);
     assert_int_equal(send_bytes(&w->a, 2, SOME_TYPE, body, MAX_FRAME + 1), RGUARD_ETOOBIG);
-    assert_int_equal(send_bytes(&w->a, 2, RAFT_IO_INSTALL_SNAPSHOT, body, 2 * MAX_FRAME + 1),
-                     RGUARD_ETOOBIG);
-    assert_int_equal(send_bytes(&w->a, 2, RAFT_IO_INSTALL_SNAPSHOT, body, 2 * MAX_FRAME), 0);
+    assert_int_equal(send_bytes(&w->a, 2, SOME_TYPE, body, MAX_FRAME), 0);
     wanted_frames = 1;
     assert_true(run_until(w, b_has_frames, 2000));
-    assert_int_equal(w->b.last_len, 2 * MAX_FRAME);
+    assert_int_equal(w->b.last_len, MAX_FRAME);
     assert_int_equal(w->sent_ok + w->sent_failed, 1); /* refused ones never call back */
 }
 

@@ -572,11 +572,6 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
     if (!rguard__lacks_snapshot(rep->raft, s) || rguard__stores_snapshot(rep->raft)) {
         return true;
     }
-    if (s->data.base != NULL && rep->transfers.receiver != NULL) {
-        /* The receiver's file may have the same name. The leader will send this snapshot again. */
-        receiver_drop(rep);
-        return false;
-    }
     const struct rguard_loader what = {.source = RGUARD_SOURCE_LEADER,
                                        .sender = rep->transfers.receiver != NULL
                                                      ? rep->transfers.receiver->leader
@@ -588,7 +583,6 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
     /* The engine gets linked files as links, so they need no more space. */
     const uint64_t len = w != NULL && w->links.n > 0 ? w->links.begin : s->data.len;
     const uint64_t buffered = rguard__draft_unwritten(w != NULL ? w->draft : NULL);
-    return rguard__disk_full_may_install(rep, len,
-                                         s->data.base != NULL ? len : MIN(len, buffered)) &&
+    return rguard__disk_full_may_install(rep, len, MIN(len, buffered)) &&
            rguard__loader_begin(rep, what, s->data.len);
 }
