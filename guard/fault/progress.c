@@ -87,9 +87,6 @@ bool rguard__has_progressed(struct rguard__progress *p, uint32_t tid, uint64_t s
     p->unread_ms += ms;
     const bool process_works =
         p->process_ns - last.process_ns >= ms * MS / 2 || p->blocks_read != last.blocks_read;
-    if (reading_ms == 0) {
-        return process_works || p->thread_ns != last.thread_ns;
-    }
     if (p->unread_ms >= reading_ms && has_moved_data(p, tid, streamed)) {
         return true;
     }

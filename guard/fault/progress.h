@@ -39,8 +39,7 @@ struct rguard__progress
 };
 
 /* Returns true if the call on the thread @tid has made progress since the last look, which was @ms ago. Its
- * streams have had @streamed calls so far. /proc is read every @reading_ms. If that is 0, any use of a
- * processor is progress. */
+ * streams have had @streamed calls so far. /proc is read every @reading_ms. */
 bool rguard__has_progressed(struct rguard__progress *p, uint32_t tid, uint64_t streamed,
                             uint64_t ms, uint64_t reading_ms);
 

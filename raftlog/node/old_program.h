@@ -13,7 +13,7 @@
 /* A message says this of a field named defaults that rguard__takes_defaults() refuses. */
 #define RGUARD_WRONG_DEFAULTS                                                  \
     "defaults must be 0, because there is only one behaviour: check the list " \
-    "\"Programs before 0.9\" in docs/operate/upgrading.md, and remove the field"
+    "\"Programs before 0.9\" in docs/operate/upgrading.md, remove the field, and link anew"
 
 /* Tells whether a field named defaults may have this @number. No further one is ever added. */
 static inline bool rguard__takes_defaults(uint64_t number)

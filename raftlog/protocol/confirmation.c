@@ -47,7 +47,7 @@ static bool nobody_can(const struct rguard_peers *ps)
     for (unsigned i = 0; nobody && i < rguard__members(r)->n; i++) {
         const uint64_t id = rguard__members(r)->servers[i].id;
         const struct rguard_progress p = rguard__progress(r, id);
-        nobody = id == ps->node->opt.id || rguard__nonce_of(ps->node, id) == 0 ||
+        nobody = id == ps->node->opt.id || !rguard__peer_is_connected(ps, id) ||
                  p.next <= rguard__log_offset(r);
     }
     return nobody;

@@ -13,7 +13,8 @@
  *     result = AppendEntriesResult, {applied u64, priority i32, flags, unheard, engine_ms u32}
  *     flags  = 1 if it keeps up, 2 if it may lead, 4 if its engine waits, backlog_bits from bit 8 on,
  *              and own_heartbeats in the upper 16 bits
- Invariant: a score only orders campaigns. No vote depends on it, so the member that alone has the
+ *
+ * Invariant: a score only orders campaigns. No vote depends on it, so the member that alone has the
  * newest log is elected whatever its score. */
 #ifndef RGUARD_RAFTLOG_PROTOCOL_RANK_H
 #define RGUARD_RAFTLOG_PROTOCOL_RANK_H

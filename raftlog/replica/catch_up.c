@@ -52,7 +52,8 @@ static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_en
 static bool hears_leader(const rguard_replica *rep)
 {
     const uint64_t leader = rguard__followed(rep->raft);
-    return leader != 0 && rguard__nonce_of(&rep->node, leader) != 0 && !rep->peers.handover.wanted;
+    return leader != 0 && rguard__peer_is_connected(&rep->peers, leader) &&
+           !rep->peers.handover.wanted;
 }
 
 /* Tells whether this follower has a leader that needs nothing of it in order to serve, or only what it has

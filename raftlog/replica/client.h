@@ -12,8 +12,8 @@ struct rguard_requests
 {
     /* The proposals that are not answered yet have this many bytes together. */
     size_t inflight_bytes;
-    /* The last warning about a member that is too old for client sessions, or for the engine's
-     * version, named this id. It keeps the warning from being repeated. */
+    /* The last warning about a member that is too old for the engine's
+     * version named this id. It keeps the warning from being repeated. */
     uint64_t old_member;
     /* The last command that was refused for such a member needed this version, at this time (ms). */
     uint64_t refused_version, refused_ms;

@@ -250,7 +250,7 @@ static bool hears_more(const rguard_replica *rep, uint64_t id)
 static bool some_voter_hears_more(const rguard_replica *rep)
 {
     FOR_EACH_PEER (c, &rep->peers) {
-        if (hears_more(rep, c->peer) && rguard__nonce_of(&rep->node, c->peer) != 0 &&
+        if (hears_more(rep, c->peer) && rguard__peer_is_connected(&rep->peers, c->peer) &&
             is_voter(rep, c->peer)) {
             return true;
         }

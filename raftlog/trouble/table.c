@@ -113,7 +113,8 @@ static const struct rguard_trouble rows[] = {
      TWO_CLUSTERS},
     {"old_release", LASTS, CRITICAL, "A member runs a release before 0.9, and is refused.",
      "Upgrade through 0.9, one member at a time. Or stop all members, and then start the new "
-     "release on each. Keep every directory as it is."},
+     "release on each. Keep every directory as it is. A node that has only just joined can be "
+     "removed instead."},
     {"other_peers", LASTS, CRITICAL,
      "Two founders have different lists of peers, and refuse each other.",
      "Restart the node whose list is wrong, with the same peers as the others. If it has voted "

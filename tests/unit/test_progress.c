@@ -69,7 +69,7 @@ static void read_file(void)
 }
 
 /* Returns how many looks find progress while the call repeats @step, and another thread @helps. */
-static int looks_with_progress(void (*step)(void), bool helps, uint64_t reading_ms)
+static int looks_with_progress(void (*step)(void), bool helps)
 {
     struct rguard__progress p = {0};
     int n = 0;
@@ -80,7 +80,7 @@ static int looks_with_progress(void (*step)(void), bool helps, uint64_t reading_
         if (helps) {
             compute();
         }
-        n += rguard__has_progressed(&p, call.tid, streamed, LOOK_MS, reading_ms) && look >= 0;
+        n += rguard__has_progressed(&p, call.tid, streamed, LOOK_MS, LOOK_MS) && look >= 0;
     }
     return n;
 }
@@ -97,27 +97,22 @@ static void need_counters(void)
 TEST(a_call_that_only_computes_stands_still_whatever_other_threads_do)
 {
     need_counters();
-    assert_true(looks_with_progress(compute, false, LOOK_MS) < LOOKS / 2);
-    assert_true(looks_with_progress(compute, true, LOOK_MS) < LOOKS / 2);
+    assert_true(looks_with_progress(compute, false) < LOOKS / 2);
+    assert_true(looks_with_progress(compute, true) < LOOKS / 2);
 }
 
 TEST(a_call_that_moves_data_makes_progress)
 {
-    assert_int_equal(looks_with_progress(touch_page, false, LOOK_MS), LOOKS);
-    assert_int_equal(looks_with_progress(use_stream, false, LOOK_MS), LOOKS);
-    assert_int_equal(looks_with_progress(read_file, false, LOOK_MS), LOOKS);
+    assert_int_equal(looks_with_progress(touch_page, false), LOOKS);
+    assert_int_equal(looks_with_progress(use_stream, false), LOOKS);
+    assert_int_equal(looks_with_progress(read_file, false), LOOKS);
 }
 
 TEST(a_call_that_waits_makes_progress_while_other_threads_work)
 {
     need_counters();
-    assert_true(looks_with_progress(poll_once, true, LOOK_MS) > LOOKS / 2);
-    assert_true(looks_with_progress(poll_once, false, LOOK_MS) < LOOKS / 2);
-}
-
-TEST(without_readings_any_use_of_a_processor_is_progress)
-{
-    assert_int_equal(looks_with_progress(compute, false, 0), LOOKS);
+    assert_true(looks_with_progress(poll_once, true) > LOOKS / 2);
+    assert_true(looks_with_progress(poll_once, false) < LOOKS / 2);
 }
 
 int main(void)

@@ -19,8 +19,8 @@ bool rguard__others_are_a_majority(const rguard_replica *rep)
     const struct raft_configuration *members = rguard__members(rep->raft);
     unsigned n = 0;
     FOR_EACH_PEER (c, &rep->peers) {
-        n += rguard__conf_votes(members, c->peer) && rguard__nonce_of(&rep->node, c->peer) != 0 &&
-             rguard__peer_status(&rep->peers, c->peer) != RGUARD_PEER_OLD_RELEASE;
+        n +=
+            rguard__conf_votes(members, c->peer) && rguard__peer_is_connected(&rep->peers, c->peer);
     }
     return rguard__is_majority(members, n);
 }

@@ -21,7 +21,8 @@ static bool could_lead_and_send(rguard_replica *rep, uint64_t id, uint64_t follo
         return false;
     }
     /* A member that has lost entries, or is not connected, cannot take over now. */
-    if (rguard__peer_is_recovering(&rep->peers, id) || rguard__nonce_of(&rep->node, id) == 0) {
+    if (rguard__peer_is_recovering(&rep->peers, id) ||
+        !rguard__peer_is_connected(&rep->peers, id)) {
         return false;
     }
     /* A leader without a state sends no snapshot, and none reaches a follower that it does not hear. */

@@ -59,7 +59,7 @@ static uint64_t stranded_follower(const rguard_replica *rep)
         return 0;
     }
     /* Only a leader knows how far a follower's log reaches, and only while they are connected. */
-    if (!rguard__leads(rep->raft) || rguard__nonce_of(&rep->node, id) == 0) {
+    if (!rguard__leads(rep->raft) || !rguard__peer_is_connected(&rep->peers, id)) {
         return 0;
     }
     /* The log still has all that the follower lacks. */
