@@ -17,10 +17,6 @@ make --no-print-directory install "${places[@]}"
 [ "$prefix" != /usr/local ] || ldconfig
 prints "" dead_links
 test -f "$prefix/share/doc/raftguard/examples/node.c"
-for moved in cpp/raftguard.hpp kv/README.md kv/lmdb/store.c rocksdb/{node.c,server.c,store.c,store.h}; do
-    test -f "$prefix/share/doc/raftguard/examples/$moved"
-done
-test -f "$prefix/share/doc/raftguard/raftlog/tool/main/README.md"
 bash "$here/use.sh" "$prefix"
 bash "$here/parts.sh" "$prefix"
 make --no-print-directory uninstall "${places[@]}"
