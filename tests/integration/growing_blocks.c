@@ -70,7 +70,7 @@ int main(void)
         for (size_t i = 0; i < BLOCKS; i++) {
             blocks[i] = take(i % 1000 == 0 ? 130000 + round : round + i % 50);
         }
-        heap->mitigate(site, 1);
+        heap->mitigate(site, 1, &(struct rguard__scope){});
         for (size_t i = 0; i < THREADS; i++) {
             pthread_create(&threads[i], NULL, overrun, (void *)i);
         }

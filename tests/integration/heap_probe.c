@@ -218,7 +218,7 @@ static uintptr_t site_of_the_block(void)
 static void mitigate_the_site(long flags)
 {
     allocate_at_the_site(1);
-    heap->mitigate(site_of_the_block(), (uint8_t)flags);
+    heap->mitigate(site_of_the_block(), (uint8_t)flags, &(struct rguard__scope){});
     free(block);
 }
 
@@ -227,7 +227,7 @@ static void mitigate_finely(long flags)
 {
     char *const older = block;
     allocate_at_the_site(1);
-    heap->mitigate_finely(site_of_the_block(), (uint16_t)flags, &(struct rguard__scope){{0}});
+    heap->mitigate(site_of_the_block(), (uint16_t)flags, &(struct rguard__scope){{0}});
     heap->use_room(true);
     free(block);
     block = older;
@@ -568,7 +568,7 @@ static void run(const char *name, long n)
     STEP("never-reused", never_reused(n))
     STEP("attach", REQUIRE(heap->attach(on_finding) == 0))
     STEP("diagnose", REQUIRE(heap->attach(on_finding_diagnose) == 0))
-    STEP("mitigate-all", heap->mitigate(0, (uint8_t)n))
+    STEP("mitigate-all", heap->mitigate(0, (uint8_t)n, &(struct rguard__scope){}))
     STEP("mitigate-site", mitigate_the_site(n))
     STEP("mitigate-finely", mitigate_finely(n))
     STEP("beside-plain", resize_beside_a_plain_block(n))

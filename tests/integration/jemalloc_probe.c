@@ -60,7 +60,7 @@ static void resize_one(int flags, size_t align)
 static void contract(uint16_t rule)
 {
     if (rule != 0) {
-        rguard_heap_interface()->mitigate_finely(0, rule, &(struct rguard__scope){{0}});
+        rguard_heap_interface()->mitigate(0, rule, &(struct rguard__scope){{0}});
     }
     for (int lg = 0; lg <= 16; lg += 2) {
         resize_one(MALLOCX_LG_ALIGN(lg) | MALLOCX_TCACHE_NONE | MALLOCX_ARENA(0), (size_t)1 << lg);
@@ -99,11 +99,11 @@ static void padded(int flags, bool resizes)
 {
     const struct rguard__heap *heap = rguard_heap_interface();
     uint64_t frames[RGUARD_SLOT_FRAMES];
-    heap->mitigate(0, 1);
+    heap->mitigate(0, 1, &(struct rguard__scope){});
     overrun(first_site(flags, resizes));
     CHECK(heap->last_hit(frames) > 0);
-    heap->mitigate(0, 0);
-    heap->mitigate(frames[0], 1);
+    heap->mitigate(0, 0, &(struct rguard__scope){});
+    heap->mitigate(frames[0], 1, &(struct rguard__scope){});
     overrun(first_site(flags, resizes));
     overrun(second_site(flags, resizes));
 }
