@@ -152,7 +152,7 @@ TEST(every_setting_is_drawn)
 {
     skip_if_brief();
     green(
-        "drawn=$(seq 400 | xargs -n 1 $SIM --print --seed | tr ' ' '\\n' | sort -u); "
+        "drawn=$(seq 400 | xargs -n 1 $SIM --print --seed | grep -o '[a-z_]*' | sort -u); "
         "names=$(sed -n 's/^ *X(\\([a-z_]*\\),.*/\\1/p' tests/sim/general/setup.h; "
         "sed -n '/need a setup/,$s/^ *X([A-Z_]*, \"\\([a-z_]*\\)\".*/\\1/p' "
         "tests/sim/sim_schedule.h); "
