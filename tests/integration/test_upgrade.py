@@ -115,7 +115,8 @@ class InMemory(ClusterTest):
             cluster.check()
             for node in cluster.nodes:
                 self.arm(node, "kv/apply", f"overrun({overrun})" if overrun else "off")
-            self.assertRegex(until(lambda: re.search("OK|REJECTED", cluster.ask("SET bug 1")[0]))[0],
+            # The commands differ, because a leader refuses the bytes of one that it has just rejected.
+            self.assertRegex(until(lambda: re.search("OK|REJECTED", cluster.ask(f"SET bug {overrun}")[0]))[0],
                              "REJECTED" if overrun > 65536 else "OK")
             cluster.converge()
             for node in cluster.nodes:
