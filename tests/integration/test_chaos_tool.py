@@ -144,7 +144,8 @@ class Nodes(ChaosTest):
         self.assertEqual(set(os.listdir(self.home / "chaos-reports")), {"junit.xml", "s.log", "snapshot-restart.log"})
         self.assertRegex(self.said, "snapshot-restart +passed")
         for report in self.said, (self.home / "chaos-reports/junit.xml").read_text():
-            self.assertIn("Options: defaults=900 election_ms=300 heartbeat_ms=30 on_repeat=reject_deadly watch=1", report)
+            self.assertIn("Options: defaults=900 election_ms=300 heartbeat_ms=30 on_repeat=reject_deadly watch=1",
+                          report)
 
     def test_a_low_rate_prolongs_the_waits(self):
         """The load begins with twenty writes, which take two seconds."""
