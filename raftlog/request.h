@@ -42,7 +42,8 @@ typedef void (*rguard_done_cb)(void *user, int status);
  *
  * The outcome is unknown if, after the command has left, the deadline passes, the replica stops, or
  * a retry is refused for good, as by a full disk. It is unknown too if this member has no result to
- * trust, because it got the entry only as part of a snapshot or had to rebuild its state.
+ * trust: it got the entry only as part of a snapshot, it had to rebuild its state, or the guarded heap
+ * knows that the command has lost a write.
  *
  * The commands of one service are applied in the order in which it has queued them, although one
  * that fails leaves a gap.

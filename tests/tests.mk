@@ -67,12 +67,12 @@ $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/
 
 # These nodes have one front end. test_restart.py links it with a third engine, under flags of its own.
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
-$(B)/tests/integration/test_founding_data $(B)/tests/integration/test_existing_data: | $(B)/bin/counting-node $(B)/librguard-heap.so
+$(patsubst %,$(B)/tests/integration/test_%,founding_data existing_data): | $(B)/bin/counting-node $(B)/librguard-heap.so
 $(call program,table-node,tests/integration/front_end.c tests/integration/table_engine.c)
 $(patsubst %,$(B)/tests/integration/test_%,interim links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
-$(B)/tests/integration/test_release $(B)/tests/integration/test_remedies: | $(B)/librguard-heap.so
+$(patsubst %,$(B)/tests/integration/test_%,release remedies lost_writes): | $(B)/librguard-heap.so
 $(B)/tests/integration/test_release: | $(B)/bin/account-memory-bug
 $(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb: | $(call have,rocksdb/c.h,$(B)/bin/example-rocksdb $(B)/bin/rocksdb-ledger)
 
@@ -152,7 +152,7 @@ BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,
     $(call needed_by,test_bench_cluster,$(B)/bin/example-sqlite-glibc) \
     $(call needed_by,test_released_programs,$(B)/raftguard-rocksdb.pc $(B)/raftguard-failpoints.pc) \
     $(call needed_by,test_release test_released_programs test_upgrade test_upgrade_engines test_upgrade_rocksdb \
-    test_older_blocks test_readiness test_service_linear test_sqlite test_succession test_survive,releases)
+    test_lost_writes test_older_blocks test_readiness test_service_linear test_sqlite test_succession test_survive,releases)
 
 # ---- running them
 

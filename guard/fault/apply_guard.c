@@ -45,11 +45,18 @@ static void count(struct rguard__apply_guard *g)
     __atomic_store_n(&g->serial, g->serial + 1, __ATOMIC_RELEASE);
 }
 
+/* Has the heap check the blocks that the apply of @g has handled since the last check. */
+static void check_blocks(struct rguard__apply_guard *g)
+{
+    g->heap->end();
+    g->has_lost_write |= rguard__heap_knows_of_loss(g->heap);
+}
+
 /* Has the heap check the blocks of the apply of @g for the last time, and stops timing it. */
 static void finish(struct rguard__apply_guard *g)
 {
     if (running != NULL) {
-        running->heap->end();
+        check_blocks(running);
         heap_notes = false;
         running = NULL;
         __atomic_sub_fetch(&n_applies, 1, __ATOMIC_SEQ_CST);
@@ -83,6 +90,7 @@ static void stop_if_dying(void)
 void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t index)
 {
     struct rguard__thread *t = rguard__self();
+    g->has_lost_write = false;
     if (!g->is_open) {
         return;
     }
@@ -115,11 +123,11 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     }
 }
 
-void rguard__entry_check(const struct rguard__apply_guard *g)
+void rguard__entry_check(struct rguard__apply_guard *g)
 {
     stop_if_dying();
     if (g->heap != NULL && heap_notes && !RGUARD_TEST_OFF("heap_before_commit")) {
-        g->heap->end();
+        check_blocks(g);
         g->heap->begin();
         stop_if_sweep_found();
     }

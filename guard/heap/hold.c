@@ -11,6 +11,10 @@
 /* After each apply, this many of the blocks that were held before it are searched for writes. */
 #define NEWEST 2u
 #define QUEUE  (RGUARD__HOLD_BLOCKS + 1)
+/* For this many of the last lost writes, it is remembered which apply had moved their block. */
+#define LOSSES 32u
+/* An apply is known by the position of the first block that it has had held. This stands for none. */
+#define NO_APPLY UINT64_MAX
 
 enum release {
     /* The program has freed the block. A write is absorbed. */
@@ -24,6 +28,9 @@ enum release {
 
 static pthread_mutex_t *const lock = &rguard__mitigations_lock;
 static uint64_t hits[RGUARD__ERRORS], n_lost;
+/* The block of the lost write number n was moved by the apply movers[n % LOSSES]. Any thread may find the write,
+ * and the block may leave the queue before that apply ends. */
+static uint64_t movers[LOSSES];
 /* This stack allocated the block whose padding was last found written to. */
 static uint64_t last_hit[RGUARD_SLOT_FRAMES];
 
@@ -39,11 +46,14 @@ static struct
         /* This is the checksum of the first `watched` bytes that the program was given. */
         uint64_t sum;
         size_t watched;
+        uint64_t apply; /* This apply has had the block held. */
         enum release release;
     } each[QUEUE];
 } held;
 /* This is the position of the first block that this thread's running apply has had held, if any. */
-static RGUARD__PER_THREAD uint64_t first_of_apply = UINT64_MAX;
+static RGUARD__PER_THREAD uint64_t first_of_apply = NO_APPLY;
+/* True if this thread's last review has found a lost write of its own apply. */
+static RGUARD__PER_THREAD bool has_lost_write;
 
 void rguard__heap_hits(uint64_t out[RGUARD__ERRORS])
 {
@@ -56,6 +66,12 @@ void rguard__heap_hits(uint64_t out[RGUARD__ERRORS])
 uint64_t rguard__heap_lost_writes(void)
 {
     return RGUARD__LOAD(n_lost);
+}
+
+/* Without a mitigation no apply is reviewed, so the flag would be that of an earlier one. */
+bool rguard__heap_has_lost_write(void)
+{
+    return RGUARD__LOAD(rguard__heap_mitigates) && has_lost_write;
 }
 
 uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES])
@@ -136,6 +152,9 @@ static void inspect(uint64_t position)
         rguard__heap_lock(lock);
         return;
     }
+    if (h->release == OUTGROWN) {
+        movers[n_lost % LOSSES] = h->apply;
+    }
     __atomic_add_fetch(h->release == FREED ? &hits[RGUARD__USE_AFTER_FREE] : &n_lost, 1,
                        __ATOMIC_RELEASE);
     rguard__deep_hit(b.start, RGUARD__USE_AFTER_FREE);
@@ -160,6 +179,17 @@ static void inspect_some(void)
     }
 }
 
+/* Tells whether a write was lost in a block that @apply has moved. */
+static bool is_mover(uint64_t apply)
+{
+    for (size_t i = 0; i < rguard__min(n_lost, LOSSES); i++) {
+        if (movers[i] == apply) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* ---- the checks ------------------------------------------------------------------------------ */
 
 void rguard__hold_review(const struct rguard__heap_slot *noted, size_t n)
@@ -172,9 +202,12 @@ void rguard__hold_review(const struct rguard__heap_slot *noted, size_t n)
         }
     }
     /* Another thread's review may have searched this apply's blocks before it wrote to them. */
-    held.checked = rguard__min(held.checked, first_of_apply);
-    first_of_apply = UINT64_MAX;
+    const uint64_t apply = first_of_apply;
+    held.checked = rguard__min(held.checked, apply);
+    first_of_apply = NO_APPLY;
     inspect_some();
+    /* A write to a block that was moved earlier may be older than this apply, or another thread's. */
+    has_lost_write = apply != NO_APPLY && is_mover(apply);
     rguard__heap_unlock(lock);
 }
 
@@ -226,11 +259,12 @@ void rguard__hold(struct rguard__heap_block *b, size_t moved_len)
                                                                          : MOVED;
     const size_t watched = release == FREED ? rguard__min(len, RGUARD__HOLD_WATCHED) : len;
     rguard__mitigated_mark(b, RGUARD__IS_COUNTED | RGUARD__IS_HELD);
-    if (rguard__cache != NULL && rguard__cache->applying) {
+    const bool is_in_apply = rguard__cache != NULL && rguard__cache->applying;
+    if (is_in_apply) {
         first_of_apply = rguard__min(first_of_apply, held.tail);
     }
-    held.each[held.tail++ % QUEUE] =
-        (struct held_block){b->start, checksum(b, watched), watched, release};
+    held.each[held.tail++ % QUEUE] = (struct held_block){
+        b->start, checksum(b, watched), watched, is_in_apply ? first_of_apply : NO_APPLY, release};
     held.bytes += b->len;
     rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = b->start});
 }

@@ -74,7 +74,8 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .use_room = use_room,
                                         .lost_writes = rguard__heap_lost_writes,
                                         .lengthen_quarantine = lengthen_quarantine,
-                                        .raise_budget = raise_budget};
+                                        .raise_budget = raise_budget,
+                                        .has_lost_write = rguard__heap_has_lost_write};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {

@@ -146,7 +146,19 @@ struct rguard__heap
     void (*lengthen_quarantine)(void);
     /* Raises the budget for padding and room by a quarter, or to a quarter of the memory if that is more. */
     void (*raise_budget)(void);
+
+    /* The heap of release 0.9 ends here. */
+
+    /* Tells whether one of the lost_writes() is known to come from this thread's last begin() and end(): realloc()
+     * has moved the block between the two, and its old place was written to before the end. */
+    bool (*has_lost_write)(void);
 };
+
+/* Works as @heap->has_lost_write(). The heap of release 0.9 does not know whose a write is. */
+static inline bool rguard__heap_knows_of_loss(const struct rguard__heap *heap)
+{
+    return heap->size > offsetof(struct rguard__heap, has_lost_write) && heap->has_lost_write();
+}
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */
 RGUARD_API const struct rguard__heap *rguard_heap_interface(void);

@@ -10,6 +10,7 @@
 #include <limits.h>
 #include <malloc.h>
 #include <pthread.h>
+#include <raftguard/service.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -668,7 +669,22 @@ static uint64_t counted(void)
     return *count;
 }
 
+static void copy_count(void *reply, void *result)
+{
+    (void)result;
+    fprintf(reply, " %llu", (unsigned long long)*count);
+}
+
+/* A client's line names a bug, which is submitted. The reply is the count after that command. */
+static int execute(rguard_service *svc, const char *line, FILE *reply)
+{
+    char bug[64];
+    const int len = snprintf(bug, sizeof bug, "%.*s", (int)strcspn(line, "\n"), line);
+    return rguard_submit(svc, bug, (size_t)len + 1, 0, copy_count, reply);
+}
+
 const struct node_engine node_engine = {.configure = configure,
                                         .count = counted,
                                         .strike = strike,
-                                        .run = run_catching};
+                                        .run = run_catching,
+                                        .execute = execute};

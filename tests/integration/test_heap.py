@@ -404,6 +404,13 @@ class Mitigations(Probe):
             self.passes(f"mitigate-finely={self.ROOM} begin at-site={old} realloc={new} "
                         f"store={old - 1} end lost=1 hits=0")
 
+    def test_a_lost_write_is_blamed_only_on_the_apply_that_has_moved_the_block(self):
+        moves = f"mitigate-finely={self.ROOM} begin at-site=40 realloc=4089"
+        for found_by in "", "check-all", "churn-site=8200":
+            self.passes(f"{moves} store=39 {found_by} end lost=1 own-loss=1 begin end own-loss=0")
+        self.passes(f"{moves} end own-loss=0 store=39 begin at-site=40 realloc=4089 check-all end lost=1 own-loss=0")
+        self.passes(f"mitigate-finely={self.HOLD} begin at-site=40 free store=39 end own-loss=0")
+
     def test_a_late_write_to_a_held_block_is_noticed_before_the_block_is_reused(self):
         """The queue of held blocks is bounded by their number, which small ones reach first, and by their bytes."""
         held, room = f"mitigate-finely={self.HOLD}", f"mitigate-finely={self.ROOM}"

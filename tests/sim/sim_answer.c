@@ -42,6 +42,11 @@ static void check_write(struct world *w, struct op *op)
         world_fail(w, RUN_SAFETY, "op %llu is written at entry %llu, %llu was acknowledged before",
                    UINT(op->id), UINT(op->index), UINT(op->floor));
     }
+    /* Of several tries in a session, all but the one that is applied get the stored answer. */
+    if (op->id == op->write && !op->retried && heap_loses_write(w, op->index)) {
+        world_fail(w, RUN_SAFETY, "op %llu is acknowledged, although entry %llu has lost a write",
+                   UINT(op->id), UINT(op->index));
+    }
 }
 
 void oracle_op(struct op *op)

@@ -131,6 +131,7 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
     const uint64_t double_frees = node_double_frees(n);
     const int rv = bug_apply(n, index, cmd, len, !replica_of(n)->apply.applying, result);
     g->in_entry = false;
+    replica_of(n)->apply.guard.has_lost_write = heap_loses_write(world, index);
     /* A double free ends the window on the spot, unless it is tolerated. */
     if (node_double_frees(n) != double_frees && rguard__mitigation_count(replica_of(n)) == 0 &&
         !replica_of(n)->fault_messages.trial.is_in_force) {

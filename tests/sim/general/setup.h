@@ -54,7 +54,8 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(load, 70)          /* The callers use this percentage of the capacity, beyond 25. */         \
     X(writes, 1000)      /* They make up to so many writes in an election timeout, beyond 12. */   \
     /* ---- the faults */                                                                          \
-    X(more_victims, 1) /* The states of so many members more than one may be damaged. */           \
+    X(more_victims, 1)  /* The states of so many members more than one may be damaged. */          \
+    X(loses_every, 100) /* Until the faults end, each entry with this factor loses a write. */     \
     /* ---- the program */                                                                         \
     X(callbacks, 1) /* It sets options.announce, and the callbacks for events. */                  \
     /* ---- what differs from rguard_main(), up to the end of this list */                         \

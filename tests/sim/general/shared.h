@@ -142,6 +142,8 @@ struct image
 
 /* This stands in for the guarded heap, and answers for the simulated node whose step is running. */
 extern const struct rguard__heap heap_model;
+/* Tells whether the heap would now find that the entry @index has lost a write. The model's state stays right. */
+bool heap_loses_write(const struct world *w, uint64_t index);
 
 /* Lets the library find the heap of whichever node of @w is running. */
 void heap_init(struct world *w);
