@@ -45,7 +45,8 @@
       "the command kept failing in the engine, and was applied as nothing")                        \
     X(RGUARD_EDRAINING, -20030, "the node is shutting down; nothing was done")                     \
     X(RGUARD_ENOTOURS, -20031, "the engine's data was written by another program")                 \
-    X(RGUARD_ENOTNOW, -20032, "the engine is busy, and has changed nothing")
+    X(RGUARD_ENOTNOW, -20032, "the engine is busy, and has changed nothing")                       \
+    X(RGUARD_EEMPTY, -20033, "the engine's state is empty")
 
 enum rguard_error {
 #define RGUARD_ERROR_ENUM(name, value, text) name = value,

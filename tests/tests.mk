@@ -67,7 +67,7 @@ $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/
 
 # These nodes have one front end. test_restart.py links it with a third engine, under flags of its own.
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
-$(patsubst %,$(B)/tests/integration/test_%,founding_data existing_data): | $(B)/bin/counting-node $(B)/librguard-heap.so
+$(patsubst %,$(B)/tests/integration/test_%,founding_data existing_data silent_engines): | $(B)/bin/counting-node $(B)/librguard-heap.so
 $(call program,table-node,tests/integration/front_end.c tests/integration/table_engine.c)
 $(patsubst %,$(B)/tests/integration/test_%,interim links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)

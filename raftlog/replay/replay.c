@@ -10,8 +10,8 @@
  * mitigated or timed. So a debugger or a sanitizer sees the fault where it happens. A search for the entry
  * that has prepared the fault follows (search.h), and each of its tries is a replay too.
  *
- * Invariant: no state that belongs to a node is replaced. The library never opens the data
- * directory, and refuses an engine whose own files may be a node's. */
+ * Invariant: no state is replaced but the empty one, or that of an earlier replay. The library never opens the data
+ * directory, and refuses an engine whose own files may be a node's, or have content. */
 #include "raftlog/replay/replay.h"
 
 #include "guard/violation/report.h"
@@ -211,19 +211,41 @@ static void on_die(struct rguard_node *node, const char *why, bool restarts)
 
 /* ---- applying the bundle --------------------------------------------------------------------- */
 
-static void refuse_node_state(struct replay *r)
+/* Ends the replay unless the engine's state, which has no applied position, is the empty one. */
+static void refuse_content(struct replay *r, rguard_vacancy_check check, void *user)
+{
+    char why[PATH_MAX + 256];
+    bool has_copy;
+    rguard__replay_say(
+        "comparing the engine's state with the empty one; if that is interrupted, a copy stays in "
+        "%s",
+        r->ap->node->opt.dir);
+    rguard__replay_keep(true);
+    const int rv = check(user, &has_copy, why, sizeof why);
+    rguard__replay_keep(has_copy);
+    if (rv != 0) {
+        rguard__replay_end(r->scratch, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);
+    }
+}
+
+/* Ends the replay unless the engine's state is empty, or that of an earlier replay. */
+static void refuse_other_state(struct replay *r, rguard_vacancy_check check, void *user)
 {
     struct rguard_apply *ap = r->ap;
     struct rguard_mark mark = {.index = 0};
-    const int rv = ap->engine.durable != NULL ? ap->engine.durable(ap->engine.user, &mark) : 0;
-    const bool may_be_nodes = rv != 0 || (mark.index != 0 && mark.origin != REPLAY_ORIGIN);
-    /* The replay that has ordered a search has checked this. Its crash may have left the mark of the snapshot. */
-    if (may_be_nodes && !rguard__search_has_begun()) {
-        rguard__replay_end(r->scratch, RGUARD_REPLAY_IMPOSSIBLE,
-                           "the engine has a state that no replay has made, and keeps it: give the "
-                           "engine an empty one");
-    }
+    const int rv =
+        ap->engine.durable != NULL ? ap->engine.durable(ap->engine.user, &mark) : RGUARD_EEMPTY;
     ap->durable.origin = REPLAY_ORIGIN;
+    /* The replay that has ordered a search has checked this. Its crash may have left the mark of the snapshot. */
+    if (rv == RGUARD_EEMPTY || rguard__search_has_begun()) {
+        return;
+    }
+    if (rv != 0 || (mark.index != 0 && mark.origin != REPLAY_ORIGIN)) {
+        rguard__replay_end(r->scratch, RGUARD_REPLAY_IMPOSSIBLE, RGUARD_REPLAY_KEEPS_STATE);
+    }
+    if (mark.index == 0) {
+        refuse_content(r, check, user);
+    }
 }
 
 /* Sets up the guards so that a fault is reported, and ends the process on the spot. */
@@ -508,7 +530,7 @@ static void end_try(struct replay *r)
     pass(r);
 }
 
-void rguard__replay_run(struct rguard_apply *ap)
+void rguard__replay_run(struct rguard_apply *ap, rguard_vacancy_check check, void *user)
 {
     static struct replay r; /* The guard's hooks need it while a try serves. */
     const struct rguard_backup_sink sink = {&r, take_state, take_entry};
@@ -524,7 +546,7 @@ void rguard__replay_run(struct rguard_apply *ap)
     if (r.try != NULL) {
         memcpy(r.try->scratch, r.scratch, sizeof r.scratch);
     }
-    refuse_node_state(&r);
+    refuse_other_state(&r, check, user);
     rguard__search_prepare();
     if (rguard__replay_read(&sink, &observer, why, sizeof why) != 0) {
         rguard__replay_end(r.scratch, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);

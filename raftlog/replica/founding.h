@@ -9,6 +9,9 @@
  * durable engine what it has. Returns RGUARD_EFOREIGN if going on would destroy data that is not of
  * this directory. */
 int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap);
+/* Saves the state of the @replica's durable engine, and compares it with the empty one. This is a rguard_vacancy_check. It
+ * returns RGUARD_EFOREIGN if the state has content, or cannot be saved. */
+int rguard__refuse_unless_empty(void *replica, bool *has_copy, char *errmsg, size_t cap);
 /* Makes the empty directory that of a new cluster with the members @conf, whose first state is the
  * engine's. It blocks until that state is on the disk. */
 int rguard__found_from_state(rguard_replica *rep, const struct raft_configuration *conf,

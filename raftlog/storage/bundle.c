@@ -274,6 +274,13 @@ int rguard__replay_read(const struct rguard_backup_sink *sink,
     return rv;
 }
 
+static atomic_bool keeps_scratch;
+
+void rguard__replay_keep(bool keeps)
+{
+    keeps_scratch = keeps;
+}
+
 static void remove_at_exit(int code, void *scratch)
 {
     (void)code;
@@ -312,7 +319,9 @@ static int remove_one(const char *path, const struct stat *st, int kind, struct 
 void rguard__replay_remove(const char *scratch)
 {
     RGUARD_ASSERT(strstr(scratch, "/rguard-replay-") != NULL);
-    (void)nftw(scratch, remove_one, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT);
+    if (!keeps_scratch) {
+        (void)nftw(scratch, remove_one, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT);
+    }
 }
 
 __attribute__((format(printf, 1, 0))) static void say(const char *fmt, va_list args)

@@ -54,6 +54,8 @@ uint64_t rguard__replay_group(void);
 /* Removes the directory @scratch of rguard__replay_begin(). Files in it that are open stay
  * usable. */
 void rguard__replay_remove(const char *scratch);
+/* Says whether that directory is never to be removed, because it may have the only copy of a database. */
+void rguard__replay_keep(bool keeps);
 /* Writes one line to standard error. */
 void rguard__replay_say(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 /* Writes one line to standard error, removes @scratch unless it is NULL, and ends the process with

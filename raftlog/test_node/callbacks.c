@@ -61,7 +61,7 @@ static int watch_durable(void *user, struct rguard_mark *mark)
 {
     const int rc = unwatched.durable(user, mark);
     /* A load that was cut short has left a position that says nothing of what it has replaced. */
-    if (rc == 0 && shared->database.loads == 0) {
+    if ((rc == 0 || rc == RGUARD_EEMPTY) && shared->database.loads == 0) {
         shared->database.position = mark->index;
     }
     return rc;

@@ -204,7 +204,7 @@ static int commit(void *user, const struct rguard_mark *mark)
 static int durable(void *user, struct rguard_mark *mark)
 {
     const int rc = inner.durable(user, mark);
-    if (rc == 0) {
+    if (rc == 0 || rc == RGUARD_EEMPTY) {
         (void)keep_records(table->end, mark->index + 1);
     }
     return rc;

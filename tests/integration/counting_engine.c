@@ -6,6 +6,16 @@
  *     majority             RGUARD_FOUNDING_MAJORITY
  *     in_memory            it reads the file at the start, and never writes it
  *     silent               it does not report content that has no applied position
+ *     says_empty           it reports a state without content as empty
+ *     no_digest            it has no digest()
+ *     stored_digest        its digest is N, whatever the content
+ *     no_snapshots         it cannot save its state
+ *     stamps               each snapshot has a time
+ *     ticks                the first snapshot of the process has another time than all later ones
+ *     no_space=N           the Nth snapshot of the process finds the disk full
+ *     aborts_in_save=N     the Nth snapshot of the process crashes
+ *     needs_commit         a snapshot fails unless a commit has come since the start and the last load
+ *     killed_in_load=N     the process is killed after its Nth load
  *     foreign              it reports such content as another program's
  *     forgetful            it loses its commits with the process
  *     spoils_loads         a load at the start fails halfway, and the empty state cannot be loaded
@@ -27,6 +37,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <uv.h>
 
 static struct database
 {
@@ -34,6 +45,7 @@ static struct database
     uint64_t count;
 } db;
 static struct raft raft;
+static bool has_committed;
 
 static int number(const char *prefix)
 {
@@ -69,13 +81,14 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
 static uint64_t digest(void *user)
 {
     (void)user;
-    return db.count + (uint64_t)number("seed=");
+    return (has("stored_digest") ? 0 : db.count) + (uint64_t)number("seed=");
 }
 
 static int commit(void *user, const struct rguard_mark *mark)
 {
     (void)user;
     db.mark = *mark;
+    has_committed = true;
     return has("forgetful") ? 0 : write_database("db", db);
 }
 
@@ -83,6 +96,9 @@ static int durable(void *user, struct rguard_mark *mark)
 {
     (void)user;
     *mark = db.mark;
+    if (has("says_empty") && db.mark.index == 0 && db.count == 0) {
+        return RGUARD_EEMPTY;
+    }
     const int content = has("foreign") ? RGUARD_ENOTOURS : -ENOTEMPTY;
     return db.mark.index == 0 && db.count != 0 && !has("silent") ? content : 0;
 }
@@ -96,8 +112,23 @@ static int view_open(void *user, uint64_t index, void **view)
 
 static int view_files(void *user, void *view, const char *dir)
 {
+    static int saves;
     char path[PATH_MAX];
     (void)user;
+    if (++saves == number("no_space=")) {
+        return -ENOSPC;
+    }
+    if (saves == number("aborts_in_save=")) {
+        abort();
+    }
+    if (has("needs_commit") && !has_committed) {
+        return -ENOENT;
+    }
+    if (has("stamps") || has("ticks")) {
+        snprintf(path, sizeof path, "%s/time", dir);
+        (void)write_database(path,
+                             (struct database){.count = has("ticks") ? saves > 1 : uv_hrtime()});
+    }
     snprintf(path, sizeof path, "%s/db", dir);
     return write_database(path, *(struct database *)view);
 }
@@ -117,6 +148,7 @@ static void view_close(void *user, void *view)
 /* The files take the database's place as they are, with the applied position that they have. */
 static int load(void *user, const struct rguard_load *what)
 {
+    static int loads;
     char path[PATH_MAX];
     (void)user;
     if (has("spoils_loads") && what->reason == RGUARD_LOAD_START) {
@@ -125,8 +157,10 @@ static int load(void *user, const struct rguard_load *what)
     }
     snprintf(path, sizeof path, "%s/db", what->dir != NULL ? what->dir : "");
     db = what->dir != NULL ? read_database(path) : (struct database){.count = 0};
+    has_committed = false;
     int rv = has("in_memory") ? 0 : write_database("db", db);
-    if (has("killed_after_load") && what->reason == RGUARD_LOAD_LEADER) {
+    if ((has("killed_after_load") && what->reason == RGUARD_LOAD_LEADER) ||
+        ++loads == number("killed_in_load=")) {
         raise(SIGKILL);
     }
     return rv;
@@ -166,6 +200,12 @@ static void configure(struct rguard_replica_options *o)
                                           .load = load};
     engine.commit = has("in_memory") ? NULL : commit;
     engine.durable = has("in_memory") ? NULL : durable;
+    engine.digest = has("no_digest") ? NULL : digest;
+    if (has("no_snapshots")) {
+        engine.view_open = NULL;
+        engine.view_files = NULL;
+        engine.view_close = NULL;
+    }
     o->engine = &engine;
     o->raft = &raft;
     o->election_ms = has("never_campaigns") ? 600000 : 80;

@@ -76,7 +76,7 @@ static int durable(void *user, struct rguard_mark *mark)
     (void)user;
     in("durable");
     *mark = db->mark;
-    return 0;
+    return mark->index == 0 && db->count == 0 ? RGUARD_EEMPTY : 0;
 }
 
 static uint64_t digest(void *user)

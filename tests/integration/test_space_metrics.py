@@ -28,7 +28,7 @@ class Disk(ClusterTest):
     def test_a_host_measures_while_all_its_groups_are_quiesced(self) -> None:
         node = Tables(self)
         self.mount(node.home / "data")
-        node.start("host")
+        node.start("host not_durable")  # A first start would save a database, which fails across file systems.
         for mib in range(129, 133):  # Each step takes a second, and the groups quiesce after an election timeout.
             self.shell(f"mount -o remount,size={mib}m {node.home}/data")
             until(lambda: metric(node, "disk_size_bytes") == mib * MIB)

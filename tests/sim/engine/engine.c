@@ -260,7 +260,10 @@ static int durable(void *user, struct rguard_mark *mark)
 {
     const struct engine *e = user;
     *mark = e->state.mark;
-    return mark->index == 0 && e->state.digest != 0 ? -ENOTEMPTY : 0;
+    if (mark->index != 0) {
+        return 0;
+    }
+    return e->state.digest != 0 ? -ENOTEMPTY : e->setup->silent ? 0 : RGUARD_EEMPTY;
 }
 
 static int put_seat(void *user, uint32_t seat, const void *record)

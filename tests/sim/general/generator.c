@@ -117,6 +117,7 @@ static void draw_engine(struct maker *m, struct setup *s)
     s->reports = s->checksums && s->on_disk && sim_fork(m->s->seed, 70) % 4 != 0;
     s->verified_later = s->checksums && s->immutable && sim_fork(m->s->seed, 71) % 2 != 0;
     s->history = files && s->checksums && sim_fork(m->s->seed, 177) % 3 == 0;
+    s->silent = s->on_disk && sim_fork(m->s->seed, 181) % 2 != 0;
     s->loses_every =
         sim_fork(m->s->seed, 182) % 8 == 0 ? 2 + (unsigned)(sim_fork(m->s->seed, 183) % 20) : 0;
     s->no_digest = one_in(m, 8);

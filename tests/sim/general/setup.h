@@ -28,6 +28,7 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(link_alone, 1)       /* It sets RGUARD_ENGINE_LINK_ALONE. */                                 \
     X(prepares, 1)         /* It has view_prepare(). */                                            \
     X(on_disk, 1)          /* Its state outlives the process, in tables. */                        \
+    X(silent, 1)           /* On disk, it never returns RGUARD_EEMPTY. */                          \
     X(rolls_back, 1)       /* It has commit() and rollback(). */                                   \
     X(flush_every, 1000)   /* It writes a table after so many entries more than one. */            \
     X(merge_every, 100)    /* Each compaction with this number rewrites all tables; 0: none. */    \

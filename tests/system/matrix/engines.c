@@ -349,7 +349,8 @@ static int durable(void *user, struct rguard_mark *mark)
     (void)get(MARK_KEY, mark);
     (void)get(SUM_KEY, &state->staged);
     state->sum = state->staged;
-    return 0;
+    /* Without this answer, a first start would depend on a save, which may have a fault. */
+    return mark->index == 0 && state->sum == 0 ? RGUARD_EEMPTY : 0;
 }
 
 static int put_seat(void *user, uint32_t seat, const void *record)

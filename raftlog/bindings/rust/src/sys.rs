@@ -48,6 +48,7 @@ pub const RGUARD_EREJECTED: rguard_error = -20029;
 pub const RGUARD_EDRAINING: rguard_error = -20030;
 pub const RGUARD_ENOTOURS: rguard_error = -20031;
 pub const RGUARD_ENOTNOW: rguard_error = -20032;
+pub const RGUARD_EEMPTY: rguard_error = -20033;
 pub type rguard_error = c::c_int;
 extern "C" {
     pub fn rguard_strerror(err: c::c_int) -> *const c::c_char;
