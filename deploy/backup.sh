@@ -3,6 +3,7 @@
 # Saves a backup of the node in DIR into FOLDER, and deletes all but the last KEEP of those that it has saved there.
 # It fails if the new backup's log does not follow on from the last one's, since no restore could then join them.
 set -eu
+umask 077
 
 usage() {
     echo "usage: $0 DIR FOLDER KEEP, where KEEP is a number from 2 on" >&2

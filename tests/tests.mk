@@ -65,6 +65,8 @@ $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_forked_snapshot $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so
 
+$(B)/tests/integration/test_private_files: | $(B)/bin/table-node $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
+
 # These nodes have one front end. test_restart.py links it with a third engine, under flags of its own.
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
 $(patsubst %,$(B)/tests/integration/test_%,founding_data existing_data silent_engines): | $(B)/bin/counting-node $(B)/librguard-heap.so

@@ -10,6 +10,7 @@
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <charconv>
@@ -200,6 +201,7 @@ try {
     options.log = rguard_log_stderr;
     options.watch = true; /* A leader then hands over even when a signal ends it. */
     const int listener = listen_at(number(argv[3]));
+    umask(077); /* The data is for this user alone. */
     std::filesystem::create_directories(options.dir);
     raftguard::service<map> service(options);
     accept_clients(service, listener);

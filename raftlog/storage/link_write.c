@@ -83,6 +83,16 @@ static int begin(struct rguard_snapshot_writer *w, const char *dir)
     return k->dir >= 0 ? 0 : -errno;
 }
 
+/* Leaves the file @name in the open @folder to its owner alone. The engine has chosen its mode, and the data
+ * directory may be open to others. A file whose mode cannot be changed is still worth a snapshot. */
+static void make_private(int folder, const char *name)
+{
+    struct stat st;
+    if (fstatat(folder, name, &st, 0) == 0 && (st.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
+        (void)fchmodat(folder, name, st.st_mode & S_IRWXU, 0);
+    }
+}
+
 /* Moves the file @from in the open @folder to its place as @link. If it is there already, rename()
  * leaves both names. */
 static int give_name(const struct rguard_linker *k, int folder, const char *from,
@@ -90,6 +100,7 @@ static int give_name(const struct rguard_linker *k, int folder, const char *from
 {
     char name[RGUARD_LINK_NAME_BYTES];
     rguard__link_name(name, k->prefix, link);
+    make_private(folder, from);
     const int rv =
         RGUARD_FP_NEGERR("raftlog/link.name", "a linked file is durable, and gets its name");
     if (rv != 0 || renameat(folder, from, k->dir, name) != 0) {

@@ -301,8 +301,10 @@ class Directories(unittest.TestCase):
         (folder / "own/link").symlink_to("nowhere")
         (folder / "info.yaml").write_text("ID: 1\n")
         os.mkfifo(folder / "pipe")
+        folder.chmod(0o755)
         back = self.convert("export", self.convert("import", folder, says="pipe"), says='"other_files": 3')
         self.assertEqual(contents(back / "own"), contents(folder / "own"))
+        self.assertEqual(back.stat().st_mode & 0o777, 0o700)
         (folder / "meta").touch()
         self.refused(folder, "needs this name")
         for target, code in (back, 4), (folder, 4), (folder / "own/new", 64):

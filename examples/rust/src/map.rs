@@ -16,6 +16,7 @@
 use raftguard::{Engine, Error, Options, Service};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::DirBuilderExt;
 use std::{
     collections::BTreeMap, env, fs, num::Wrapping, process, sync::Arc, thread, time::Duration,
 };
@@ -110,7 +111,8 @@ fn run(options: &Options, port: u16) -> Result<(), Box<dyn std::error::Error>> {
     // There are no passwords, so only this machine's clients are served.
     let listener =
         TcpListener::bind(("127.0.0.1", port)).map_err(|e| format!("port {port}: {e}"))?;
-    fs::create_dir_all(&options.dir).map_err(|e| format!("{:?}: {e}", options.dir))?;
+    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&options.dir);
+    made.map_err(|e| format!("{:?}: {e}", options.dir))?;
     let service = Arc::new(Service::open(options)?);
     for client in listener.incoming() {
         let service = Arc::clone(&service);

@@ -352,7 +352,7 @@ struct Engine
     /* The database is opened here, because a new replica's directory must be empty before. */
     rguard_mark durable()
     {
-        fs::create_directories(folder);
+        create_private(folder);
         auto lock = std::make_unique<FolderLock>(folder);
         rguard_mark glanced = {};
         content = content_of(completed, folder, node_dir, glanced);
@@ -361,6 +361,7 @@ struct Engine
             throw Failure{RGUARD_ENOTOURS};
         }
         lock.reset();
+        keep_others_out();
         claim(folder);
         if (content == Content::OURS && open_at_start()) {
             return database->record.mark;
@@ -375,6 +376,16 @@ struct Engine
         check(has_file(folder, holds_data) ? -ENOTEMPTY : 0);
         load(nullptr);
         return {};
+    }
+
+    /* The user may have made the folder, or an earlier release. One of another owner cannot be changed. */
+    void keep_others_out() const
+    {
+        if (!make_private(folder)) {
+            report(
+                "is open to other users, who may read the tables; use a folder of this user, with "
+                "mode 0700");
+        }
     }
 
     bool is_ours() const
@@ -396,6 +407,7 @@ struct Engine
     void take_over(const rguard_mark &mark)
     {
         const std::unique_ptr<Import> taken = std::move(import);
+        keep_others_out();
         taken->flush_log();
         check(open() ? 0 : RGUARD_ECORRUPT);
         view->shortage.is_awaited = false; /* Nobody would repeat the flush that this waits for. */

@@ -22,6 +22,7 @@
 
 #include <fcntl.h>
 #include <fnmatch.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include <fstream>
 #include <sstream>
@@ -93,7 +94,7 @@ bool opens(const fs::path &folder, Work work)
 /* Opens the file @path with the @flags of open(), and syncs it. */
 inline void sync_file(const fs::path &path, int flags)
 {
-    const int fd = ::open(path.c_str(), flags | O_CLOEXEC, 0644);
+    const int fd = ::open(path.c_str(), flags | O_CLOEXEC, 0600);
     const int error = fd >= 0 && ::fsync(fd) == 0 ? 0 : errno;
     if (fd >= 0) {
         ::close(fd);
@@ -101,6 +102,36 @@ inline void sync_file(const fs::path &path, int flags)
     if (error != 0) {
         throw fs::filesystem_error("cannot write", path, {error, std::generic_category()});
     }
+}
+
+/* Creates @folder and its missing parents, for their owner alone. */
+inline void create_private(const fs::path &folder)
+{
+    fs::path path;
+    for (const fs::path &part : folder) {
+        path /= part;
+        if (!fs::is_directory(path) && ::mkdir(path.c_str(), 0700) != 0 && errno != EEXIST) {
+            throw fs::filesystem_error("cannot create", path, {errno, std::generic_category()});
+        }
+    }
+}
+
+/* Takes away all access to @folder but its owner's, and tells whether none is left. RocksDB gives its files
+ * the mode 0644, so only the folder keeps others from reading them. */
+inline bool make_private(const fs::path &folder)
+{
+    constexpr fs::perms others = fs::perms::group_all | fs::perms::others_all;
+    const fs::perms mode = fs::status(folder).permissions();
+    if ((mode & others) == fs::perms::none) {
+        return true;
+    }
+    /* A folder such as /tmp is there for everybody. */
+    if ((mode & fs::perms::sticky_bit) != fs::perms::none) {
+        return false;
+    }
+    std::error_code refused;
+    fs::permissions(folder, others, fs::perm_options::remove, refused);
+    return !refused;
 }
 
 inline void copy_durably(const fs::path &from, const fs::path &to)
@@ -285,7 +316,7 @@ inline Content content_of(const Setup &completed, const fs::path &folder, const 
 inline void gather_files(const fs::path &folder, const char *snapshot)
 {
     fs::remove_all(folder / INCOMING);
-    fs::create_directories(folder / INCOMING);
+    create_private(folder / INCOMING);
     claim(folder);
     if (snapshot != nullptr) {
         for (const fs::path &file : files_in(snapshot)) {

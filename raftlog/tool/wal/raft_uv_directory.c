@@ -180,7 +180,8 @@ static int build(struct migration *m, const struct direction *d)
     return code != CODE_CLEAN ? code : sync_stage(m);
 }
 
-/* Removes or replaces the blocker, and renames the staging directory to its final name. */
+/* Removes or replaces the blocker, and renames the staging directory to its final name. It stays
+ * closed to other users, because the program's own files have kept their modes. */
 static int publish(struct migration *m, const struct direction *d)
 {
     struct stat st;
@@ -189,7 +190,7 @@ static int publish(struct migration *m, const struct direction *d)
                               ? renameat(m->stage, d->blocker_becomes, m->stage, d->blocker)
                               : unlinkat(m->stage, d->blocker, 0);
     if (unblocked != 0 || fstat(m->source, &st) != 0 ||
-        fchmod(m->stage, (st.st_mode & ALLPERMS) | S_IRWXU) != 0 || !file_chown(m, ".", &st) ||
+        fchmod(m->stage, (st.st_mode & S_ISGID) | S_IRWXU) != 0 || !file_chown(m, ".", &st) ||
         fsync(m->stage) != 0 || rename(m->stage_path, m->to) != 0) {
         return report_step(m, -errno);
     }

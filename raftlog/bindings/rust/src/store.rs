@@ -14,6 +14,7 @@
 use crate::snapshot::Form;
 use crate::{callback::*, error::*, sys::*};
 use std::os::raw::{c_char, c_int, c_void};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::{ffi::CString, fs, io, marker::PhantomData, mem, ptr};
@@ -151,7 +152,12 @@ impl<S: Store> State<S> {
     fn open(&self) -> io::Result<Position> {
         let dir = lock(&self.dir);
         if S::ON_DISK {
-            fs::create_dir_all(&*dir)?;
+            // The store chooses the modes of its files, so only the folder keeps others out.
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&*dir)?;
+            if fs::metadata(&*dir)?.permissions().mode() & 0o077 != 0 {
+                // An earlier release has made it. A volume of another owner stays as it is.
+                let _ = fs::set_permissions(&*dir, fs::Permissions::from_mode(0o700));
+            }
         }
         let (store, position) = S::open(&dir)?;
         self.set_reader(Some(store.reader()));
