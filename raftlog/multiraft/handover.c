@@ -5,7 +5,7 @@
  *
  *     datagram = {magic u64, host u64, boot nonce u64, 16 zeros}
  *
- * With TLS an authentication code follows (net/handover.c). The handover message of a single
+ * An authentication code follows (net/handover.c). The handover message of a single
  * group needs none of this: its process lives on, so it travels in a message batch.
  *
  * A group's fault message (protocol/fault_message.h) uses the same sockets. It leaves before the handover, so

@@ -573,6 +573,18 @@ static void on_reply(void *user, uint64_t from, const uint8_t *body, size_t len)
     }
 }
 
+/* The groups sign their fault messages with keys that derive from the host's. */
+static void on_handover_stale(void *user)
+{
+    rguard_host *h = user;
+    rguard__host_handover_renew(h);
+    FOR_EACH_GROUP (g, h) {
+        if (takes_events(g) && g->events.handover_stale != NULL) {
+            g->events.handover_stale(g->events.user);
+        }
+    }
+}
+
 struct rguard_channel_events rguard__inbox_events(rguard_host *h)
 {
     return (struct rguard_channel_events){.user = h,
@@ -583,5 +595,5 @@ struct rguard_channel_events rguard__inbox_events(rguard_host *h)
                                           .query = on_query,
                                           .answer = on_reply,
                                           .handover = rguard__host_handover_receive,
-                                          .handover_stale = rguard__host_handover_renew};
+                                          .handover_stale = on_handover_stale};
 }

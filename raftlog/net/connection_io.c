@@ -21,6 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
+#include <unistd.h>
 
 /* Sends are refused while this many bytes wait for one peer. */
 #define MAX_QUEUED   (64u << 20)
@@ -277,7 +278,7 @@ int rguard__connection_send_bytes(struct connection *conn, uint16_t type, uint64
 
 /* ==== reading ================================================================================= */
 
-/* With TLS, no byte reaches the frame parser before both ends are authenticated. An invalid frame
+/* No byte reaches the frame parser before the other end is authenticated, by TLS or as a user. An invalid frame
  * ends the connection and is counted. The read buffer grows with the bytes that have arrived, never
  * with the length that they claim. */
 
@@ -292,6 +293,11 @@ int rguard__connection_send_bytes(struct connection *conn, uint16_t type, uint64
 #define HANDSHAKE_MS 10u
 /* After reads in a row have taken this many ns, the loop does its other work before the next. */
 #define BURST_NS 1000000u
+
+/* This text ends each refusal of a user. */
+#define SAME_USER_OR_KEY                                                                        \
+    "without a key, a node talks only to its own user and root: run both as the same user, or " \
+    "make a key"
 
 static void start_reading(struct connection *conn);
 
@@ -462,6 +468,35 @@ static void handshake(struct connection *conn)
     }
 }
 
+/* Tells whether plain text may be exchanged with the user at the other end. If not, the connection is ended. */
+static bool admits_owner(struct connection *conn)
+{
+    const bool has_dialled = conn->session.is_client, is_root = geteuid() == 0;
+    const bool is_tool_of_root = is_root && conn->c->cfg.address == NULL;
+    char why[192];
+    int fd = -1;
+    (void)uv_fileno((uv_handle_t *)&conn->tcp, &fd);
+    const struct rguard_socket_owner owner = rguard__socket_owner(conn->c->diag, fd, has_dialled);
+    if (rguard__owner_is_trusted(owner)) {
+        conn->awaits_root = has_dialled && owner.uid == 0 && !is_root;
+        return true;
+    }
+    /* Every node admits root, and a tool has no data to give away. */
+    if (owner.kind == RGUARD_USER_KNOWN && is_tool_of_root) {
+        return true;
+    }
+    if (owner.kind == RGUARD_USER_UNKNOWN) {
+        rguard__connection_reject(conn, "its user is unknown here; " SAME_USER_OR_KEY);
+    } else if (owner.kind == RGUARD_USER_LEFT && (owner.uid == geteuid() || is_tool_of_root)) {
+        rguard__connection_end(
+            conn); /* It had no reason to refuse this user, and may just have ended. */
+    } else {
+        snprintf(why, sizeof why, "it runs as user %u; " SAME_USER_OR_KEY, owner.uid);
+        rguard__connection_reject(conn, why);
+    }
+    return false;
+}
+
 bool rguard__connection_admits(struct connection *conn, uint64_t id)
 {
     if (conn->c->tls == NULL || rguard__session_is_with(&conn->session, id)) {
@@ -490,6 +525,8 @@ static void hung_up(struct connection *conn, ssize_t error)
     } else if (conn->state == CONN_HANDSHAKING && conn->session.is_client) {
         rguard__connection_fail(
             conn, "it hangs up in the TLS handshake: it may have no key, or may just have ended");
+    } else if (conn->awaits_root) {
+        rguard__connection_fail(conn, "it runs as root, and hangs up; " SAME_USER_OR_KEY);
     } else {
         rguard__connection_end(conn);
     }
@@ -507,6 +544,7 @@ static void take_ciphertext(struct connection *conn, size_t len)
 
 static void take_bytes(struct connection *conn, size_t len)
 {
+    conn->awaits_root = false;
     if (conn->c->tls != NULL) {
         take_ciphertext(conn, len);
     } else if (rguard__looks_like_tls(conn->buf, len)) {
@@ -564,7 +602,9 @@ void rguard__connection_established(struct connection *conn)
     watch_path(conn, c->cfg.timeout_ms);
     rguard__connection_deadline(conn, c->cfg.timeout_ms);
     if (c->tls == NULL) {
-        become_ready(conn);
+        if (admits_owner(conn)) {
+            become_ready(conn);
+        }
         return;
     }
     conn->state = CONN_HANDSHAKING;

@@ -7,13 +7,24 @@
  * worthless to a third node, in the other direction, or in a later session. Within a session,
  * serial numbers are accepted only in rising order, so each is accepted once.
  *
+ * Without TLS, the sender draws the key, and sends it right after its HELLO. Only this user and root
+ * can be at the other end (owner.h).
+ *
+ *     {RGUARD_PROBE_KEY u32, key}   ------------------------------->   from now on, demands a MAC
+ *     from now on, adds a MAC       <---   {RGUARD_PROBE_KEY_TAKEN u32}
+ *
+ * Both are probe frames, of which release 0.9 ignores the unknown kinds. So a peer of 0.9 gets its
+ * datagrams without a MAC, and may send them so once another frame has followed its HELLO.
+ *
  * Invariant: a peer's descriptor stays open as long as the channel does, because a signal handler
  * on any thread may be using it. Only the socket that it refers to is replaced. */
 #include "guard/support/testing.h"
 #include "raftlog/net/transport.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <string.h>
+#include <sys/random.h>
 #include <unistd.h>
 
 /* The label for exporting the key begins as private use requires. @source RFC 5705, 4. */
@@ -21,12 +32,17 @@
 
 static_assert(RGUARD_HANDOVER_MAC == 8 + RGUARD_KEY_BYTES, "a serial and an HMAC");
 
-/* Derives @k from the TLS session of @conn. Without TLS there is no key, and @k is merely marked
- * valid. */
-static void take_key(struct handover_key *k, const struct connection *conn)
+/* Derives @k from the TLS session of @conn. */
+static void export_key(struct handover_key *k, const struct connection *conn)
 {
-    k->serial = 0;
-    k->valid = conn->c->tls == NULL || rguard__session_export(&conn->session, LABEL, k->key);
+    *k = (struct handover_key){.is_shared = true};
+    k->valid = rguard__session_export(&conn->session, LABEL, k->key);
+}
+
+/* Tells whether @f is a probe frame of @kind, with at least @more bytes after that. */
+static bool is_of_kind(const struct rguard_frame *f, uint32_t kind, size_t more)
+{
+    return f->type == RGUARD_FRAME_PROBE && f->len >= 4 + more && rguard__get32(f->body) == kind;
 }
 
 static bool make_mac(const struct handover_key *k, const uint8_t *head, uint64_t serial,
@@ -50,7 +66,7 @@ bool rguard__transport_handover_key(struct rguard_channel *base, uint64_t id, bo
     }
     const struct handover_key *k = sends ? &p->to : &p->from;
     memset(key, 0, RGUARD_HANDOVER_KEY);
-    return k->valid && (p->c->tls == NULL || rguard__hmac(k->key, mac, RGUARD_HANDOVER_MAC, key));
+    return k->valid && (!k->is_shared || rguard__hmac(k->key, mac, RGUARD_HANDOVER_MAC, key));
 }
 
 /* ---- sending --------------------------------------------------------------------------------- */
@@ -76,12 +92,41 @@ static bool connect_socket(struct peer *p, const union rguard_endpoint *to)
     return p->handover_fd >= 0 && connect(p->handover_fd, &to->any, sizeof *to) == 0;
 }
 
-void rguard__transport_handover_to(struct peer *p)
+/* Draws the key for datagrams to @p, and sends it on the plain-text connection. */
+static int offer_key(struct peer *p)
+{
+    uint8_t body[4 + RGUARD_KEY_BYTES];
+    uint8_t *key = rguard__put32(body, RGUARD_PROBE_KEY);
+    if (getrandom(key, RGUARD_KEY_BYTES, 0) != (ssize_t)RGUARD_KEY_BYTES) {
+        return -EIO;
+    }
+    p->to = (struct handover_key){.valid = true};
+    memcpy(p->to.key, key, RGUARD_KEY_BYTES);
+    return rguard__connection_send_bytes(p->out, RGUARD_FRAME_PROBE, p->id, body, sizeof body);
+}
+
+int rguard__transport_handover_to(struct peer *p)
 {
     RGUARD_ASSERT(p->out != NULL && p->out->tried > 0);
-    take_key(&p->to, p->out);
+    int rv = 0;
+    if (p->c->tls != NULL) {
+        export_key(&p->to, p->out);
+    } else {
+        rv = offer_key(p);
+    }
     p->to.valid &= connect_socket(p, &p->out->endpoints.at[p->out->tried - 1]);
     tell_change(p->c);
+    return rv;
+}
+
+bool rguard__transport_handover_confirmed(struct peer *p, const struct rguard_frame *f)
+{
+    if (p->to.is_shared || !is_of_kind(f, RGUARD_PROBE_KEY_TAKEN, 0)) {
+        return false;
+    }
+    p->to.is_shared = true;
+    tell_change(p->c);
+    return true;
 }
 
 void rguard__transport_handover_stop(struct peer *p)
@@ -104,7 +149,7 @@ size_t rguard__transport_handover_mac(struct rguard_channel *base, uint64_t id, 
                                       uint8_t *mac)
 {
     struct peer *p = rguard__transport_find_peer(transport_of(base), id);
-    if (p == NULL || !p->to.valid || p->c->tls == NULL) {
+    if (p == NULL || !p->to.valid || !p->to.is_shared) {
         return 0;
     }
     return make_mac(&p->to, head, ++p->to.serial, mac) ? RGUARD_HANDOVER_MAC : 0;
@@ -115,7 +160,32 @@ size_t rguard__transport_handover_mac(struct rguard_channel *base, uint64_t id, 
 void rguard__transport_handover_from(struct peer *p)
 {
     RGUARD_ASSERT(p->in != NULL);
-    take_key(&p->from, p->in);
+    p->from = (struct handover_key){0};
+    if (p->c->tls != NULL) {
+        export_key(&p->from, p->in);
+    }
+}
+
+bool rguard__transport_handover_offered(struct peer *p, const struct rguard_frame *f)
+{
+    uint8_t taken[4];
+    /* Only the first frame of a plain-text connection decides. */
+    if (p->from.valid || p->c->tls != NULL) {
+        return false;
+    }
+    p->from.valid = true;
+    /* A peer of 0.9 begins with another frame. */
+    if (!is_of_kind(f, RGUARD_PROBE_KEY, RGUARD_KEY_BYTES)) {
+        return false;
+    }
+    p->from.is_shared = true;
+    memcpy(p->from.key, f->body + 4, RGUARD_KEY_BYTES);
+    rguard__put32(taken, RGUARD_PROBE_KEY_TAKEN);
+    if (rguard__connection_send_bytes(p->in, RGUARD_FRAME_PROBE, p->id, taken, sizeof taken) != 0) {
+        rguard__connection_end(
+            p->in); /* Otherwise the peer's datagrams would lack the MAC for ever. */
+    }
+    return true;
 }
 
 static bool is_genuine(const struct handover_key *k, const uint8_t *head, const uint8_t *mac)
@@ -133,7 +203,7 @@ bool rguard__transport_handover_is_from(struct rguard_channel *base, uint64_t id
     if (p == NULL || !p->from.valid || p->nonce != nonce) {
         return false;
     }
-    if (c->tls == NULL) {
+    if (!p->from.is_shared) {
         return mac == NULL;
     }
     if (!is_genuine(&p->from, head, mac)) {

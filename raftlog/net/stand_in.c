@@ -7,6 +7,7 @@
 #include "guard/fault/apply_guard.h"
 #include "guard/support/support.h"
 #include "raftlog/net/codec.h"
+#include "raftlog/net/owner.h"
 #include "raftlog/net/status.h"
 
 #include <inttypes.h>
@@ -292,6 +293,20 @@ static void reply(const struct rguard_stand_in *s, struct talk *t, uint64_t to,
                           : emit(t, bytes, RGUARD_FRAME_HEAD + f.len));
 }
 
+/* Tells whether the caller on @fd may be heard. The loop's socket for asking the kernel is not this thread's. */
+static bool admits(const struct rguard_stand_in *s, int fd)
+{
+    if (s->tls != NULL) {
+        return true;
+    }
+    const int diag = rguard__diag_open();
+    const struct rguard_socket_owner owner = rguard__socket_owner(diag, fd, false);
+    if (diag >= 0) {
+        close(diag);
+    }
+    return rguard__owner_is_trusted(owner);
+}
+
 static void answer(const struct rguard_stand_in *s, int fd, struct rguard__call call,
                    uint64_t held_ms)
 {
@@ -299,8 +314,9 @@ static void answer(const struct rguard_stand_in *s, int fd, struct rguard__call 
     struct talk t = {.fd = fd,
                      .until_ms = now_ms() + TALK_MS,
                      .session = {.tls = s->tls, .emit = emit, .user = &t}};
+    const bool is_admitted = admits(s, fd);
     bool is_asked = false;
-    while (!is_asked && receive(&t)) {
+    while (is_admitted && !is_asked && receive(&t)) {
         is_asked = is_request(t.request, t.have, &f);
     }
     if (is_asked && (s->tls == NULL || rguard__session_is_with(&t.session, f.from))) {

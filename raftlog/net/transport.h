@@ -9,6 +9,7 @@
  *     probe.c             finds blocked UDP, wrong clocks, and two processes with one id
  *     stand_in.c          a thread that answers rguard-status while the engine holds the loop
  *     connection_io.c     the TLS handshake and frames, encrypted (tls.h) or in plain text
+ *     owner.c             which user is at the other end of a plain-text connection
  *     connection.c        a connection's life: host name lookup, dialling, deadline and end
  *     transport_util.c    logging, the reference count, the check of addresses
  *
@@ -19,6 +20,7 @@
 #define RGUARD_RAFTLOG_NET_TRANSPORT_H
 
 #include "raftlog/net/codec.h"
+#include "raftlog/net/owner.h"
 #include "raftlog/net/probe.h"
 #include "raftlog/net/stand_in.h"
 #include "raftlog/node/address.h"
@@ -67,6 +69,8 @@ struct connection
     /* While role.ended runs, this is the reason given to rguard__connection_fail(), or NULL. */
     const char *failure;
     bool replied; /* This side has sent a message of the TLS handshake. */
+    /* This process is not root's, and has dialled one in plain text that is, and that has sent nothing yet. */
+    bool awaits_root;
 
     /* The fields from here to `redial` are used only while this node dials the other end. */
     bool accepted; /* The other end has accepted the TCP connection. */
@@ -119,6 +123,7 @@ struct write_buffer
 struct handover_key
 {
     bool valid;
+    bool is_shared;  /* Both ends have `key`. Otherwise the datagrams have no MAC. */
     uint64_t serial; /* This is the last serial number that was issued or accepted. */
     uint8_t key[RGUARD_KEY_BYTES];
 };
@@ -166,6 +171,7 @@ struct transport
     struct rguard_channel_config cfg;
     struct rguard_tls *tls;          /* This is NULL if the channel uses plain text. */
     rguard_credentials *credentials; /* This keeps `tls` up to date with its files. */
+    int diag; /* This is the socket for rguard__socket_owner(). It is -1 with TLS. */
     uv_loop_t *loop;
     union rguard_endpoint self;
     /* This is @self as text, if that is a loopback address which the program has not asked for with bind. It
@@ -272,7 +278,8 @@ int rguard__connection_send(struct connection *conn, struct rguard_frame f, cons
 int rguard__connection_send_bytes(struct connection *conn, uint16_t type, uint64_t to,
                                   const void *body, size_t len);
 
-/* Starts the TLS handshake on a socket that has just connected, or makes a plain one ready. */
+/* Starts the TLS handshake on a socket that has just connected, or makes a plain one ready if
+ * its other end belongs to this user or to root. The connection may end during the call. */
 void rguard__connection_established(struct connection *conn);
 /* Tells whether the other end is authenticated as node @id. If not, the connection is rejected. */
 bool rguard__connection_admits(struct connection *conn, uint64_t id);
@@ -285,10 +292,15 @@ struct connection *rguard__connection_dial(struct transport *c, const struct con
 /* ---- handover.c ------------------------------------------------------------------------------ */
 /* Binds the UDP port, and starts to receive handover messages. Returns 0 or libuv's error. */
 int rguard__transport_handover_listen(struct transport *c);
-/* Sets up the key and the socket for handover messages to @p. Call it when p->out has come up. */
-void rguard__transport_handover_to(struct peer *p);
+/* Sets up the key and the socket for handover messages to @p. Call it after the HELLO on p->out.
+ * Returns 0, or a negative error after which that connection must end. */
+int rguard__transport_handover_to(struct peer *p);
+/* Handles a frame that comes back on p->out if it confirms the key, and tells whether it does. */
+bool rguard__transport_handover_confirmed(struct peer *p, const struct rguard_frame *f);
 /* Sets up the key for handover messages from @p. Call it when p->in is new. */
 void rguard__transport_handover_from(struct peer *p);
+/* Learns from a frame on p->in whether the datagrams of @p have a key. Returns true if the frame was that key. */
+bool rguard__transport_handover_offered(struct peer *p, const struct rguard_frame *f);
 /* Drops the key and disconnects the socket, so that no handover message reaches @p any more. */
 void rguard__transport_handover_stop(struct peer *p);
 /* Implements rguard_channel_ops.handover_fd: returns the UDP socket connected to peer @id, or

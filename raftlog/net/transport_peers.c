@@ -75,16 +75,22 @@ static void on_ready(struct connection *conn)
 {
     struct peer *p = conn->peer;
     conn->deadline_ms = 0;
-    if (conn->broken || say_hello(conn) != 0) {
+    if (conn->broken || say_hello(conn) != 0 || rguard__transport_handover_to(p) != 0) {
         rguard__connection_end(conn);
         return;
     }
     RGUARD_ASSERT(p->out == conn && !p->up);
     p->up = true;
     p->heard = p->refused = false;
-    rguard__transport_handover_to(p);
     rguard__probe_begin(p);
     p->c->cfg.events.link(p->c->cfg.events.user, p->id, true);
+}
+
+static void on_reply(struct connection *conn, const struct rguard_frame *f)
+{
+    if (!rguard__transport_handover_confirmed(conn->peer, f)) {
+        rguard__probe_on_reply(conn, f);
+    }
 }
 
 static void on_outgoing_ended(struct connection *conn)
@@ -119,7 +125,7 @@ static void on_outgoing_ended(struct connection *conn)
 void rguard__transport_dial(struct peer *p)
 {
     static const struct connection_role sending = {
-        .ready = on_ready, .frame = rguard__probe_on_reply, .ended = on_outgoing_ended};
+        .ready = on_ready, .frame = on_reply, .ended = on_outgoing_ended};
     if (p->id == 0 || p->out != NULL || !p->c->started || p->c->closing) {
         return;
     }
@@ -351,6 +357,8 @@ static void on_frame(struct connection *conn, const struct rguard_frame *f)
         rguard__connection_reject(conn, "frame against its HELLO");
     } else if (f->type == RGUARD_FRAME_ANNOUNCE) {
         (void)take_announce(p, f);
+    } else if (rguard__transport_handover_offered(p, f)) {
+        return;
     } else if (f->type == RGUARD_FRAME_PROBE) {
         rguard__probe_on_request(conn, f);
     } else {

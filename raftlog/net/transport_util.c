@@ -61,6 +61,9 @@ void rguard__transport_unref(struct transport *c)
             close(p->handover_fd);
         }
     }
+    if (c->diag >= 0) {
+        close(c->diag);
+    }
     RGUARD_ASSERT(c->connections == NULL); /* Each connection holds a reference. */
     for (struct write_buffer *p = c->free_buffers; p != NULL; p = p->next) {
         free(p->bytes);

@@ -109,7 +109,7 @@ uint64_t rguard__fault_message_receive(struct rguard_peers *ps, const uint8_t *b
                                        struct rguard_fault_message *out);
 
 /* Derives the key for the datagrams of one @purpose that @node @sends to @peer, or else gets from it.
- * It is all zeros without TLS. Returns false if there has been no session with that peer. */
+ * It is all zeros if they share no key. Returns false if there has been no session with that peer. */
 bool rguard__datagram_key(const struct rguard_node *node, uint64_t peer, bool sends,
                           const uint8_t purpose[RGUARD_HANDOVER_MAC],
                           uint8_t key[RGUARD_HANDOVER_KEY]);

@@ -20,7 +20,8 @@ class Limited(MainNode):
         subprocess.run(f"{self.as_user} prlimit --pid {self.process.pid} --nproc={tasks}:".split(), check=True)
 
     def snapshot(self) -> bool:
-        return bool(run(f"rguard-member {self.address} snapshot {self.id}")[0] == 0)
+        key = "--key-file key" if "--key-file" in self.flags else ""
+        return bool(run(f"rguard-member {key} {self.address} snapshot {self.id}")[0] == 0)
 
 
 class Tasks(ClusterTest):
@@ -35,14 +36,16 @@ class Tasks(ClusterTest):
         full, other = nodes = Limited(self), MainNode(self, 2)
         other.address = other.address.replace("127.0.0.1", "LocalHost")  # The flags leave this spelling a name.
         self.assertEqual(socket.gethostbyname("LocalHost"), "127.0.0.1")
+        self.expect(0, "^", "example-tally keygen key")  # Members of two users need one.
+        os.chmod("key", 0o640)
         for node in nodes:
-            node.start("", peers(nodes))
+            node.start("--key-file key", peers(nodes))
         self.assertEqual(other.send("1"), "1")
         full.limit(1)
         self.assertEqual(full.socket().recv(1), b"")
         until(full.snapshot, "a snapshot")
         other.kill()
-        self.assertEqual(other.start("", peers(nodes)).send("1"), "2")
+        self.assertEqual(other.start("--key-file key", peers(nodes)).send("1"), "2")
         self.assertIn("raftguard_restarts_total 0", full.get("/metrics")[1])
         full.limit(100)  # A sanitizer needs a task at the exit.
 

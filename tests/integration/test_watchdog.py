@@ -167,10 +167,6 @@ class Notices(Watched):
         _, follower, notice = self.overhear("--key-file key")
         self.flood(follower, self.spoilt(notice) + [notice] * 500)
 
-    def test_in_plain_text_only_the_intact_one_counts_and_only_once(self):
-        leader, follower, notice = self.overhear("")
-        self.flood(follower, self.spoilt(notice))
-        with socket.socket(type=socket.SOCK_DGRAM) as mouth:
-            mouth.sendto(notice, udp(follower))
-        self.heir([follower])
-        self.flood(leader, [notice] * 500)
+    def test_in_plain_text_they_are_ignored_too(self):
+        _, follower, notice = self.overhear("")
+        self.flood(follower, self.spoilt(notice) + [notice] * 500)
