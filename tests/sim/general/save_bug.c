@@ -45,8 +45,10 @@ void save_bug_strike(struct node *n, enum save_call call)
     if (s->bug == SAVE_IS_RIGHT || s->call != call || n->sharing.has_fix || w->liveness_phase) {
         return;
     }
-    /* The pause lets a member serve. A first start cannot go on without its save, so it only tries again. */
-    if (w->now < s->pause_ends && rguard__has_started(&replica_of(n)->node)) {
+    /* A first start cannot go on without comparing its database with the empty state, so it only tries again. */
+    const rguard_replica *rep = replica_of(n);
+    const bool compares = !rguard__has_started(&rep->node) && !rep->peers.founding.from_state;
+    if (w->now < s->pause_ends && !compares) {
         world_fail(w, RUN_LIVENESS, "node %u saves again too soon after %u crashes",
                    (unsigned)n->id, s->strikes);
     }
