@@ -118,12 +118,11 @@ class Loads(StatusTest):
         Path(f"{node.port}.wrong_load").unlink()
         self.assertEqual(node.begin().events("wrong_load"), refusals)
 
-    def test_another_version_serves_it_and_raises_the_alarm(self):
+    def test_another_version_serves_it_only_without_comparisons(self):
         node = self.saved()
-        Path(f"{node.port}.wrong_load").touch()
-        node.begin(VERSION="2")
-        self.assertIn("Fix how the engine loads", self.named("wrong_load", node, node.address)["remedy"])
-        self.assertEqual((self.seen["exit"], node.metrics()["wrong_load"]), (2, 1))
+        self.assertIn("computes another digest on purpose, set digest_every", self.refuses(node, env="VERSION=2"))
+        self.assertEqual(node.begin(VERSION="2", UNCOMPARED="1").save()[0], 0)
+        node.kill()  # At a stop, the test library would find the state wrong.
 
     def test_a_restored_backup_is_compared(self):
         node, restored = self.saved(), Lone(self)

@@ -95,7 +95,7 @@ TEST_SHELL(only_two_snapshots_in_a_row_with_bad_content_condemn_the_state)
 
 /* ---- a load ---------------------------------------------------------------------------------- */
 
-TEST_SHELL(a_load_with_another_digest_is_refused_unless_another_version_has_saved_it)
+TEST_SHELL(a_load_with_another_digest_is_refused_whichever_version_has_saved_it)
 {
     enum { COMPARES, NOT_RECORDED, TURNED_OFF, SETUPS };
     for (unsigned number = 0; number < SETUPS * 16; number++) {
@@ -110,11 +110,10 @@ TEST_SHELL(a_load_with_another_digest_is_refused_unless_another_version_has_save
         rep->node.opt.digest_every = setup == TURNED_OFF ? UINT_MAX : 4;
         rep->bad_snapshots.mismatch = follows_refusal ? 1 : 0;
         rep->apply.digests.present = differs ? OTHER_DIGEST : DIGEST;
-        const bool alarms = differs && setup == COMPARES;
-        const bool refuses = alarms && (is_same_version || follows_refusal);
+        const bool refuses = differs && setup == COMPARES;
         assert_case(number, rguard__load_compare(rep, ENTRIES, &saved, is_own), !refuses);
         assert_case(number, rguard__may_read(rep), !refuses);
-        assert_case(number, rep->bad_snapshots.mismatch, alarms ? ENTRIES : 0);
+        assert_case(number, rep->bad_snapshots.mismatch, refuses ? ENTRIES : 0);
         assert_case(number, rguard__marked_verdict(stored.dir, ENTRIES),
                     refuses && is_own ? RGUARD_SNAP_MISMATCHED : RGUARD_SNAP_SOUND);
     }

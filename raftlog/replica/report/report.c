@@ -242,7 +242,6 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .diverged_index = node->divergence.index,
         .mismatch_index = rep->bad_snapshots.mismatch != 0 ? rep->bad_snapshots.mismatch
                                                            : rep->bad_snapshots.ended_for,
-        .serves_mismatch = rep->bad_snapshots.serves_mismatch,
         .is_stateless = rguard__lacks_state(node),
         .asks_peers = rguard__awaits_state(rep),
         .stores_no_more = rep->catch_up.full_at != 0,

@@ -41,9 +41,8 @@ struct rguard_report
     /* The snapshot at this index was loaded with another digest than it records. */
     uint64_t mismatch_index;
     bool is_stateless;
-    bool serves_mismatch; /* True if the state of that load is in use. */
-    bool asks_peers;      /* True if none of its own snapshots is left to give it a state. */
-    bool stores_no_more;  /* True if too many of its entries wait for the engine. */
+    bool asks_peers;     /* True if none of its own snapshots is left to give it a state. */
+    bool stores_no_more; /* True if too many of its entries wait for the engine. */
     /* The engine is expected to need this many ms for its backlog; 0 unless that is too long. */
     uint64_t behind_ms;
     struct rguard_damage_summary log_damage;

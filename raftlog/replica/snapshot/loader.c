@@ -126,8 +126,8 @@ int rguard__loader_end(rguard_replica *rep)
     rguard__reader_close(&rep->repair.scrub.snapshot);
     const bool has_mismatched =
         rv == 0 && !rguard__load_compare(rep, l->index, &l->recorded, !is_received);
-    /* The load tells nothing about the sender if no digest was recorded, or if a mismatch is tolerated. */
-    if (rv == 0 && is_received && l->recorded.is_known && !rep->bad_snapshots.serves_mismatch) {
+    /* The load tells nothing about the sender if no digest was recorded. */
+    if (rv == 0 && is_received && l->recorded.is_known) {
         rguard__bad_snapshot_compared(rep, l->sender, !has_mismatched);
     }
     rv = has_mismatched ? RGUARD_ECHECKSUM : rv;
