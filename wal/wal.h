@@ -156,11 +156,14 @@ struct rguard_wal_report
 /* Opens the log in the directory @dir, which must exist, or creates one there. @options may be NULL
  * for the defaults, and @report may be NULL. The open reads every segment.
  *
- * A writer holds flock() on the directory and on the file `lock` in it; a child of fork() does not.
- * It removes the temporary files that a killed process has left: `tmp-poison`, `tmp-healing`,
- * `tmp-owed`, `tmp-durable`, `tmp-addresses`, `tmp-meta`, `tmp-quarantine` and
- * `tmp-snapshot-<20 digits>-<20 digits>`. If the log is refused, *@out is untouched, no byte of it
- * has changed, and @report says why.
+ * A child of fork() lacks the writer's lock. Its first call that may write takes it, as after daemon(), if
+ * the parent ends within a second, no write was under way at the fork, and nobody has used the log since.
+ * Otherwise each such call, also a close, does nothing and returns RGUARD_ELOCKED.
+ *
+ * A writer holds flock() on the directory and on the file `lock` in it. It removes the temporary files
+ * that a killed process has left: `tmp-poison`, `tmp-healing`, `tmp-owed`, `tmp-durable`, `tmp-addresses`,
+ * `tmp-meta`, `tmp-quarantine` and `tmp-snapshot-<20 digits>-<20 digits>`. If the log is refused, *@out is
+ * untouched, no byte of it has changed, and @report says why.
  *
  *   0                    CLEAN_END, or TORN_TAIL and the tail has been cut, durably
  *   RGUARD_ESUSPECT      SUSPECT_TAIL

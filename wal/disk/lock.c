@@ -6,7 +6,11 @@
  *
  * The locks end with the process that holds them. They belong to open files, which a forked child
  * shares. So a child closes its copies first of all, and does not keep others out if it outlives
- * its parent. */
+ * its parent.
+ *
+ * A child may take the lock later, if nobody has used the log since the fork. The modification time of
+ * the file `lock` is the witness of that. Whoever takes the lock changes it, and so does a parent before
+ * its first write after a fork. */
 #include "wal/disk/posix.h"
 
 #include "guard/support/testing.h"
@@ -15,10 +19,14 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/file.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 /* A program that uses only the log never restarts in place, and need not link that code. */
@@ -26,12 +34,20 @@
 
 /* After a restart in place, a process waits this many ms in all for locks. */
 #define RESTART_WAIT_MS 5000u
+/* The child of daemon() may run before its parent has ended, and waits this many ms for that. */
+#define PARENT_WAIT_MS 1000u
 
 struct wal_lock
 {
     struct wal_lock *next;
     /* The descriptors of the directory and of the file `lock`, or -1 if they are not open. */
     int dir, file;
+    /* A lock is FORKED while its holder has children that know the present witness, and INHERITED in those. */
+    _Atomic enum { HELD, FORKED, INHERITED } state;
+    struct stat witness; /* The file `lock` looked like this when its holder last changed it. */
+    bool has_waited;     /* True once this child has waited for its parent to end. */
+        /* This is the absolute path of the directory, because daemon() leaves the working one. */
+    char path[];
 };
 
 /* The mutex guards `locks`. It is held from taking a lock until that is listed, so that no fork
@@ -58,6 +74,9 @@ static void before_fork(void)
 
 static void in_parent(void)
 {
+    for (struct wal_lock *l = locks; l != NULL; l = l->next) {
+        l->state = l->state == HELD ? FORKED : l->state;
+    }
     pthread_mutex_unlock(&mutex);
 }
 
@@ -65,6 +84,7 @@ static void in_child(void)
 {
     for (struct wal_lock *l = locks; l != NULL; l = l->next) {
         close_both(l);
+        l->state = INHERITED;
     }
     pthread_mutex_unlock(&mutex);
 }
@@ -91,13 +111,13 @@ static int lock(int fd)
     return 0;
 }
 
-static int lock_both(struct wal_lock *l, const char *dir, const char *path)
+static int lock_both(struct wal_lock *l)
 {
     int rc = watch_forks();
     if (rc != 0) {
         return rc;
     }
-    l->dir = rguard__fd_above_streams(open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+    l->dir = rguard__fd_above_streams(open(l->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
     if (l->dir < 0) {
         return -errno;
     }
@@ -105,24 +125,42 @@ static int lock_both(struct wal_lock *l, const char *dir, const char *path)
         return RGUARD_ELOCKED;
     }
     /* Not every file system can lock a directory. There the lock on the file has to suffice. */
-    l->file = rguard__fd_above_streams(open(path, O_RDWR | O_CREAT | O_CLOEXEC | O_NOCTTY, 0600));
+    l->file = rguard__fd_above_streams(
+        openat(l->dir, RGUARD_FILE_LOCK, O_RDWR | O_CREAT | O_CLOEXEC | O_NOCTTY, 0600));
     return l->file < 0 ? -errno : lock(l->file);
+}
+
+/* Changes the witness of a lock that this process has, so that no child of an earlier fork gets it. The
+ * time of the file only counts, because a clock may show the same time twice. That needs no disk space. */
+static void hold(struct wal_lock *l)
+{
+    (void)fstat(l->file, &l->witness);
+    const struct timespec times[] = {{.tv_nsec = UTIME_OMIT},
+                                     {l->witness.st_mtim.tv_sec + 1, l->witness.st_mtim.tv_nsec}};
+    /* Only the file's owner may choose its time. */
+    if (futimens(l->file, times) != 0) {
+        (void)futimens(l->file, NULL);
+    }
+    (void)fstat(l->file, &l->witness);
+    l->state = HELD;
 }
 
 int rguard__wal_take_lock(const char *dir, struct wal_lock **out)
 {
-    char path[4096];
-    if (snprintf(path, sizeof path, "%s/" RGUARD_FILE_LOCK, dir) >= (int)sizeof path) {
-        return -ENAMETOOLONG;
+    char path[PATH_MAX];
+    if (realpath(dir, path) == NULL) {
+        return -errno;
     }
-    struct wal_lock *l = malloc(sizeof *l);
+    struct wal_lock *l = malloc(sizeof *l + strlen(path) + 1);
     if (l == NULL) {
         return -ENOMEM;
     }
     *l = (struct wal_lock){.dir = -1, .file = -1};
+    strcpy(l->path, path);
     pthread_mutex_lock(&mutex);
-    int rc = lock_both(l, dir, path);
+    int rc = lock_both(l);
     if (rc == 0) {
+        hold(l);
         l->next = locks;
         locks = l;
     } else {
@@ -137,6 +175,51 @@ int rguard__wal_take_lock(const char *dir, struct wal_lock **out)
     return 0;
 }
 
+bool rguard__wal_lock_is_held(struct wal_lock *l)
+{
+    if (l->state == FORKED) {
+        pthread_mutex_lock(&mutex);
+        hold(l);
+        pthread_mutex_unlock(&mutex);
+    }
+    return l->state != INHERITED;
+}
+
+static bool is_unused_since_fork(const struct wal_lock *l)
+{
+    struct stat now;
+    return fstat(l->file, &now) == 0 && now.st_ino == l->witness.st_ino &&
+           now.st_mtim.tv_sec == l->witness.st_mtim.tv_sec &&
+           now.st_mtim.tv_nsec == l->witness.st_mtim.tv_nsec;
+}
+
+/* Takes the lock again in a child, if nobody has it or has had it meanwhile. */
+static int try_to_inherit(struct wal_lock *l)
+{
+    pthread_mutex_lock(&mutex);
+    int rc = lock_both(l);
+    rc = rc == 0 && !is_unused_since_fork(l) ? RGUARD_ELOCKED : rc;
+    if (rc == 0) {
+        hold(l);
+    } else {
+        close_both(l);
+    }
+    pthread_mutex_unlock(&mutex);
+    return rc;
+}
+
+int rguard__wal_inherit_lock(struct wal_lock *l)
+{
+    RGUARD_ASSERT(l->state == INHERITED);
+    int rc = try_to_inherit(l);
+    for (unsigned ms = 0; rc == RGUARD_ELOCKED && !l->has_waited && ms < PARENT_WAIT_MS; ms++) {
+        usleep(1000);
+        rc = try_to_inherit(l);
+    }
+    l->has_waited = rc != 0;
+    return rc;
+}
+
 static bool is_locked(const char *path)
 {
     const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOCTTY);
@@ -149,7 +232,7 @@ static bool is_locked(const char *path)
 
 bool rguard__wal_is_locked(const char *dir)
 {
-    char path[4096];
+    char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/" RGUARD_FILE_LOCK, dir);
     return is_locked(dir) || is_locked(path);
 }

@@ -94,6 +94,7 @@ struct disk_worker
     pthread_t thread;
     sem_t wake;
     bool started;
+    pid_t pid; /* The thread runs in this process, and not in a forked child. */
     /* The worker adds one count to this EFD_SEMAPHORE eventfd for each job that it finishes. */
     int eventfd;
     atomic_int state;

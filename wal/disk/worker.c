@@ -14,6 +14,7 @@
 #include <signal.h>
 #include <string.h>
 #include <sys/eventfd.h>
+#include <unistd.h>
 
 enum { IDLE, QUEUED, DONE };
 
@@ -64,12 +65,13 @@ int rguard__worker_start(struct disk_worker *h, int eventfd)
     }
     (void)pthread_setname_np(h->thread, "rguard-disk");
     h->started = true;
+    h->pid = getpid();
     return 0;
 }
 
 void rguard__worker_stop(struct disk_worker *h)
 {
-    if (!h->started) {
+    if (!h->started || h->pid != getpid()) {
         return;
     }
     (void)sem_post(&h->wake); /* The thread sees this after any job that is still queued. */
@@ -80,9 +82,15 @@ void rguard__worker_stop(struct disk_worker *h)
 
 int rguard__worker_run(struct disk_worker *h, int (*fn)(void *user), void *user)
 {
-    RGUARD_ASSERT(h->started);
     if (atomic_load_explicit(&h->state, memory_order_relaxed) != IDLE) {
         return -EBUSY;
+    }
+    /* A child that has taken over its parent's log needs a thread of its own. */
+    if (h->pid != getpid()) {
+        const int rc = rguard__worker_start(h, h->eventfd);
+        if (rc != 0) {
+            return rc;
+        }
     }
     h->fn = fn;
     h->user = user;

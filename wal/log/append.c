@@ -261,6 +261,10 @@ int rguard_wal_process(rguard_wal *w)
     if (w->group_ops != NULL) {
         return w->group_ops->process(w);
     }
+    const int unclaimed = rguard__wal_claim(w);
+    if (unclaimed != 0) {
+        return unclaimed;
+    }
     (void)collect_completions(w, false);
     acknowledge(w);
     if (idle(w) && mark_wanted(w) &&
@@ -299,6 +303,10 @@ int rguard__wal_drain(rguard_wal *w, bool until_full)
 {
     if (w->group_ops != NULL) {
         return w->group_ops->flush(w);
+    }
+    const int unclaimed = rguard__wal_claim(w);
+    if (unclaimed != 0) {
+        return unclaimed;
     }
     const uint64_t before = w->refusals, last = w->queued;
     unsigned retries = 0;

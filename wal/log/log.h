@@ -200,9 +200,17 @@ static inline bool worker_is_busy(const rguard_wal *w)
     return w->prealloc.running || w->high_water.running;
 }
 
+/* Returns 0 if this process may write to the log's directory, and otherwise RGUARD_ELOCKED or -errno (fork.c).
+ * Each public function that may write calls it first. */
+int rguard__wal_claim(rguard_wal *w);
+
 /* Returns 0, or the error with which the log refuses appends and truncations. */
-static inline int writable(const rguard_wal *w)
+static inline int writable(rguard_wal *w)
 {
+    const int rc = rguard__wal_claim(w);
+    if (rc != 0) {
+        return rc;
+    }
     if (w->poisoned != 0) {
         return RGUARD_EPOISONED;
     }

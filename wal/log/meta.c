@@ -210,6 +210,10 @@ int rguard__wal_meta_clean(rguard_wal *w, bool clean)
 
 static int set_vote(rguard_wal *w, uint64_t term, uint64_t vote, bool parallel)
 {
+    const int unclaimed = rguard__wal_claim(w);
+    if (unclaimed != 0) {
+        return unclaimed;
+    }
     if (w->poisoned != 0) {
         return RGUARD_EPOISONED;
     }
@@ -252,6 +256,10 @@ void rguard_wal_meta_get(const rguard_wal *w, uint64_t *term, uint64_t *vote)
 int rguard_wal_member_set(rguard_wal *w, const struct rguard_wal_member *member)
 {
     struct rguard_wal_member m = {0};
+    const int unclaimed = rguard__wal_claim(w);
+    if (unclaimed != 0) {
+        return unclaimed;
+    }
     if (w->poisoned != 0) {
         return RGUARD_EPOISONED;
     }

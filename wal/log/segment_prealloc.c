@@ -482,6 +482,9 @@ int rguard__wal_prealloc_make(rguard_wal *w)
 void rguard_wal_yield(rguard_wal *w)
 {
     w = w->shared_log != NULL ? w->shared_log : w;
+    if (rguard__wal_claim(w) != 0) {
+        return;
+    }
     struct wal_prealloc *f = &w->prealloc;
     f->retry_ms = f->yields_until_ms = rguard__wal_now_ms(w) + YIELD_MS;
     rguard__wal_prealloc_step(w);

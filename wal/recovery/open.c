@@ -395,6 +395,11 @@ int rguard_wal_close(rguard_wal *w)
     if (w->delivering > 0) {
         return RGUARD_ESTATE;
     }
+    /* Even to free the handle would remove the parent's files, or wait for its writes. */
+    const int unclaimed = rguard__wal_claim(w);
+    if (unclaimed != 0) {
+        return unclaimed;
+    }
     w->closing = true;
     if (w->group_ops != NULL) {
         return w->group_ops->close(w);

@@ -309,6 +309,10 @@ int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term)
     if (w->group_ops != NULL) {
         return w->group_ops->cover(w, index, term);
     }
+    const int unclaimed = rguard__wal_claim(w);
+    if (unclaimed != 0) {
+        return unclaimed;
+    }
     if (!w->damaged || w->poisoned != 0) {
         return RGUARD_ESTATE;
     }

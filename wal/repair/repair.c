@@ -61,6 +61,10 @@ static int collect_record(rguard_wal *w, const struct rguard_wal_record *record,
 int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term,
                           uint64_t committed)
 {
+    const int unclaimed = rguard__wal_claim(w);
+    if (unclaimed != 0) {
+        return unclaimed;
+    }
     if (w->poisoned != 0) {
         return RGUARD_EPOISONED;
     }

@@ -406,6 +406,10 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
     size_t bytes = 0, found = 0;
     int rc = 0;
     *done = 0;
+    const int unclaimed = rguard__wal_claim(w);
+    if (unclaimed != 0) {
+        return unclaimed;
+    }
     if (w->damaged) {
         return RGUARD_ECORRUPT; /* The open has examined this log, and its chain is broken. */
     }
