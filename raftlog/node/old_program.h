@@ -11,9 +11,9 @@
     "size is not that of the struct; a program from before release 0.9 must be compiled anew"
 
 /* A message says this of a field named defaults that rguard__takes_defaults() refuses. */
-#define RGUARD_WRONG_DEFAULTS                                                  \
-    "defaults must be 0, because there is only one behaviour: check the list " \
-    "\"Programs before 0.9\" in docs/operate/upgrading.md, remove the field, and link anew"
+#define RGUARD_WRONG_DEFAULTS                                                                \
+    "defaults asks for the behaviour of an older release: check \"Programs before 0.9\" in " \
+    "docs/operate/upgrading.md, remove the field if you set it, and link anew"
 
 /* Tells whether a field named defaults may have this @number. No further one is ever added. */
 static inline bool rguard__takes_defaults(uint64_t number)
