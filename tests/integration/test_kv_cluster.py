@@ -196,10 +196,6 @@ class Faults(ClusterTest):
                 cluster.converge()
                 until(lambda: violations(node)[-1][:len(found)] == found)
                 node.shows(restarts="0")
-                # Soon after a long reload, this process would take the next damage for a bug in the read.
-                node.stop()
-                cluster.start(node)
-                cluster.settle()
         cluster.check()
 
     def test_no_client_reads_a_flipped_bit(self):

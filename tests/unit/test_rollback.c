@@ -865,6 +865,20 @@ TEST_WITH(test_a_read_fails_again_after_a_long_reload, setup, teardown)
     is_healed(n, 1);
 }
 
+TEST_WITH(test_other_damage_after_a_long_reload_is_cured_too, setup, teardown)
+{
+    struct node *n = *state;
+    unsigned bad = 1;
+    slow_down(n);
+    assert_int_equal(rguard_replica_read(&n->s.rep, read_badly, &bad), RGUARD_ESTATE);
+    finish_reload(n);
+    *n->sum ^= 1;
+    assert_false(reads_right(n));
+    finish_reload(n);
+    is_healed(n, 2);
+    assert_true(reads_right(n));
+}
+
 /* Where owners of requests are called back, libraft has not returned: the leader steps down
  * afterwards, but every read of this step is answered, from the state that was reloaded. */
 TEST_WITH(test_reads_inside_a_loop_step, setup, teardown)
