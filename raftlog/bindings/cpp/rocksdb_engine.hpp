@@ -375,7 +375,7 @@ struct Engine
         /* With -ENOTEMPTY a new directory, which has no log to rebuild the database from, keeps it. */
         check(has_file(folder, holds_data) ? -ENOTEMPTY : 0);
         load(nullptr);
-        return {};
+        throw Failure{RGUARD_EEMPTY};
     }
 
     /* The user may have made the folder, or an earlier release. One of another owner cannot be changed. */

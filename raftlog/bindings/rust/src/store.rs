@@ -116,8 +116,10 @@ pub struct Mark(pub [u8; 32]);
 /// [`Store::open`] tells by this what it has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
-    /// The state is empty, or may be replaced. A store without `ON_DISK` always says this.
+    /// The state has no position, so a first start compares it with the empty one. A store without `ON_DISK` always says this.
     None,
+    /// The database has neither content nor a position, so a first start need not save and compare it.
+    Empty,
     /// The state is that of the commit which got this mark.
     At(Mark),
     /// The database has content that no commit has written. The first start of a node refuses it.
@@ -244,6 +246,7 @@ unsafe fn state<'a, S: Store>(user: Ptr) -> &'a State<S> {
 unsafe extern "C" fn durable<S: Store>(user: Ptr, mark: *mut rguard_mark) -> c_int {
     status("open", || match state::<S>(user).open()? {
         Position::None => Ok(()),
+        Position::Empty => Err(io_error(RGUARD_EEMPTY)),
         Position::ExistingData => {
             let is_ours = state::<S>(user).with_store(|store| Ok(store.is_ours()))?;
             Err(io_error(if is_ours { negated(ENOTEMPTY) } else { RGUARD_ENOTOURS }))
