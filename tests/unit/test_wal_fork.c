@@ -3,15 +3,27 @@
 #include "tests/lib/wal/fixture.h"
 #include "unit.h"
 
+#include <raftguard/failpoint.h>
+
+#include <limits.h>
 #include <signal.h>
+#include <sys/stat.h>
 
 /* The child appends so many records, which fill several segments. */
 enum { RECORDS = 40, BYTES = 20000 };
 
 /* This happens between the fork and the child's first write. */
-enum between { PARENT_ENDS, PARENT_STAYS, PARENT_WRITES, OTHER_OPENS, OTHER_WRITES, BETWEENS };
+enum between {
+    PARENT_ENDS,
+    PARENT_STAYS,
+    PARENT_WRITES,
+    OTHER_OPENS,
+    OTHER_WRITES,
+    OLD_RELEASE_WRITES, /* It leaves the file `lock` as it was. */
+    BETWEENS
+};
 /* The log is in this state before the parent opens it. */
-enum past { NEW, CLOSED, KILLED, PASTS };
+enum past { NEW, CLOSED, KILLED, TORN, PASTS };
 
 /* Writes what the child may, and returns the result of its first append. */
 static int write_in_child(rguard_wal *w)
@@ -59,11 +71,27 @@ static void use(const struct fixture *f, uint64_t n, enum past past)
         const struct rguard_wal_options o = small(f);
         rguard_wal *w = must_open(f, &o);
         append_range(w, rguard_wal_last_index(w) + 1, rguard_wal_last_index(w) + n, 1, BYTES, 2);
+        if (past == TORN && rguard_fp_set("wal/batch", "1*torn(512)+kill", NULL) == 0) {
+            append_range(w, n + 1, n + 1, 1, BYTES, 1);
+        }
         _exit(past == CLOSED && rguard_wal_close(w) != 0);
     }
     int status;
     assert_int_equal(waitpid(pid, &status, 0), pid);
-    assert_int_equal(status, 0);
+    assert_int_equal(status, past == TORN ? SIGKILL : 0);
+}
+
+static void use_as_other(const struct fixture *f, enum between between)
+{
+    char lock[PATH_MAX];
+    struct stat before;
+    snprintf(lock, sizeof lock, "%s/lock", f->dir);
+    assert_int_equal(stat(lock, &before), 0);
+    use(f, between != OTHER_OPENS, KILLED);
+    if (between == OLD_RELEASE_WRITES) {
+        const struct timespec times[] = {before.st_atim, before.st_mtim};
+        assert_int_equal(utimensat(AT_FDCWD, lock, times, 0), 0);
+    }
 }
 
 /* Returns the result of the child's first append. */
@@ -77,13 +105,13 @@ static int run_parent_and_child(const struct fixture *f, enum between between)
     }
     close(said[1]);
     assert_int_equal(read(said[0], &rc, sizeof rc), sizeof rc);
-    if (between == OTHER_OPENS || between == OTHER_WRITES) {
+    if (between >= OTHER_OPENS) {
         assert_int_equal(waitpid(parent, NULL, 0), parent);
-        use(f, between == OTHER_WRITES, KILLED);
+        use_as_other(f, between);
     }
     assert_int_equal(write(go[1], "", 1), 1);
     assert_int_equal(read(said[0], &rc, sizeof rc), sizeof rc);
-    if (between != OTHER_OPENS && between != OTHER_WRITES) {
+    if (between < OTHER_OPENS) {
         kill(parent, SIGKILL);
         assert_int_equal(waitpid(parent, NULL, 0), parent);
     }
@@ -94,14 +122,15 @@ static int run_parent_and_child(const struct fixture *f, enum between between)
 static void try_one(const struct fixture *f, enum past past, enum between between)
 {
     const struct rguard_wal_options o = small(f);
-    uint64_t acknowledged = past != NEW ? 11 : 0;
+    /* The segment of a torn log is a third full, so the open begins to prepare the next one. */
+    uint64_t acknowledged = past == TORN ? 4 : past != NEW ? 11 : 0;
     empty_dir(f->dir);
     if (past != NEW) {
         use(f, acknowledged, past);
     }
     assert_int_equal(run_parent_and_child(f, between), between == PARENT_ENDS ? 0 : RGUARD_ELOCKED);
     acknowledged += between == PARENT_ENDS ? RECORDS : 0;
-    acknowledged += between == PARENT_WRITES || between == OTHER_WRITES;
+    acknowledged += between == PARENT_WRITES || between >= OTHER_WRITES;
     rguard_wal *w = must_open(f, &o);
     assert_int_equal(rguard_wal_last_index(w), acknowledged);
     check_range(w, 1, acknowledged, 1, BYTES);
@@ -120,6 +149,8 @@ TEST_EACH_BACK_END(a_child_writes_nothing_once_another_process_has_used_the_log)
     for (enum between between = PARENT_STAYS; between < BETWEENS; between++) {
         try_one(*state, CLOSED, between);
     }
+    /* This log is marked as open already, so only the batch shows the other writer. */
+    try_one(*state, KILLED, OLD_RELEASE_WRITES);
 }
 
 int main(void)

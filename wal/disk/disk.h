@@ -53,8 +53,8 @@ int rguard__wal_take_lock(const char *dir, struct wal_lock **out);
 /* Tells whether this process has @lock, and is no forked child of the one that took it. Call it before each write. */
 bool rguard__wal_lock_is_held(struct wal_lock *lock);
 /* Takes @lock in a forked child. Returns RGUARD_ELOCKED if another process has it, or has used the log since
- * the fork. The first call waits up to a second for the parent to end. */
-int rguard__wal_inherit_lock(struct wal_lock *lock);
+ * the fork, or if @has_changed says so under the lock. The first call waits up to a second for the parent to end. */
+int rguard__wal_inherit_lock(struct wal_lock *lock, bool (*has_changed)(void *user), void *user);
 /* Tells whether some process has the lock of @dir. It creates no file. */
 bool rguard__wal_is_locked(const char *dir);
 /* Releases and frees @lock, which may be NULL. */

@@ -24,7 +24,6 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -40,14 +39,12 @@
 struct wal_lock
 {
     struct wal_lock *next;
-    /* The descriptors of the directory and of the file `lock`, or -1 if they are not open. */
+    /* The descriptors of the directory and of the file `lock`, or -1 if they are not open. A child has only the first. */
     int dir, file;
     /* A lock is FORKED while its holder has children that know the present witness, and INHERITED in those. */
     _Atomic enum { HELD, FORKED, INHERITED } state;
     struct stat witness; /* The file `lock` looked like this when its holder last changed it. */
     bool has_waited;     /* True once this child has waited for its parent to end. */
-        /* This is the absolute path of the directory, because daemon() leaves the working one. */
-    char path[];
 };
 
 /* The mutex guards `locks`. It is held from taking a lock until that is listed, so that no fork
@@ -55,17 +52,6 @@ struct wal_lock
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static struct wal_lock *locks; /* This list has all locks that the process holds. */
 static bool watching;          /* True once the fork handlers are installed. */
-
-static void close_both(struct wal_lock *l)
-{
-    if (l->file >= 0) {
-        close(l->file);
-    }
-    if (l->dir >= 0) {
-        close(l->dir);
-    }
-    l->file = l->dir = -1; /* Other files will reuse these numbers. */
-}
 
 static void before_fork(void)
 {
@@ -80,10 +66,28 @@ static void in_parent(void)
     pthread_mutex_unlock(&mutex);
 }
 
+static int open_dir(int at, const char *path)
+{
+    return rguard__fd_above_streams(openat(at, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+}
+
+static void close_file(struct wal_lock *l)
+{
+    if (l->file >= 0) {
+        close(l->file);
+    }
+    l->file = -1; /* Other files will reuse this number. */
+}
+
+/* The child opens the directory anew, without a lock. Its path may lead elsewhere by the first write. */
 static void in_child(void)
 {
     for (struct wal_lock *l = locks; l != NULL; l = l->next) {
-        close_both(l);
+        close_file(l);
+        const int shared = l->dir;
+        l->dir = open_dir(shared, ".");
+        close(shared);
+
         l->state = INHERITED;
     }
     pthread_mutex_unlock(&mutex);
@@ -113,14 +117,6 @@ static int lock(int fd)
 
 static int lock_both(struct wal_lock *l)
 {
-    int rc = watch_forks();
-    if (rc != 0) {
-        return rc;
-    }
-    l->dir = rguard__fd_above_streams(open(l->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-    if (l->dir < 0) {
-        return -errno;
-    }
     if (lock(l->dir) == RGUARD_ELOCKED) {
         return RGUARD_ELOCKED;
     }
@@ -128,6 +124,22 @@ static int lock_both(struct wal_lock *l)
     l->file = rguard__fd_above_streams(
         openat(l->dir, RGUARD_FILE_LOCK, O_RDWR | O_CREAT | O_CLOEXEC | O_NOCTTY, 0600));
     return l->file < 0 ? -errno : lock(l->file);
+}
+
+/* A child of vfork() or posix_spawn() runs no fork handler, and may share the files for a while. So closing is not enough. */
+static void unlock_both(struct wal_lock *l)
+{
+    (void)flock(l->file, LOCK_UN);
+    (void)flock(l->dir, LOCK_UN);
+    close_file(l);
+}
+
+static void release(struct wal_lock *l)
+{
+    unlock_both(l);
+    if (l->dir >= 0) {
+        close(l->dir);
+    }
 }
 
 /* Changes the witness of a lock that this process has, so that no child of an earlier fork gets it. The
@@ -147,24 +159,24 @@ static void hold(struct wal_lock *l)
 
 int rguard__wal_take_lock(const char *dir, struct wal_lock **out)
 {
-    char path[PATH_MAX];
-    if (realpath(dir, path) == NULL) {
-        return -errno;
-    }
-    struct wal_lock *l = malloc(sizeof *l + strlen(path) + 1);
+    struct wal_lock *l = malloc(sizeof *l);
     if (l == NULL) {
         return -ENOMEM;
     }
     *l = (struct wal_lock){.dir = -1, .file = -1};
-    strcpy(l->path, path);
     pthread_mutex_lock(&mutex);
-    int rc = lock_both(l);
+    int rc = watch_forks();
+    if (rc == 0) {
+        l->dir = open_dir(AT_FDCWD, dir);
+        rc = l->dir >= 0 ? lock_both(l) : -errno;
+    }
+
     if (rc == 0) {
         hold(l);
         l->next = locks;
         locks = l;
     } else {
-        close_both(l);
+        release(l);
     }
     pthread_mutex_unlock(&mutex);
     if (rc != 0) {
@@ -194,27 +206,27 @@ static bool is_unused_since_fork(const struct wal_lock *l)
 }
 
 /* Takes the lock again in a child, if nobody has it or has had it meanwhile. */
-static int try_to_inherit(struct wal_lock *l)
+static int try_to_inherit(struct wal_lock *l, bool (*has_changed)(void *user), void *user)
 {
     pthread_mutex_lock(&mutex);
     int rc = lock_both(l);
-    rc = rc == 0 && !is_unused_since_fork(l) ? RGUARD_ELOCKED : rc;
+    rc = rc == 0 && (!is_unused_since_fork(l) || has_changed(user)) ? RGUARD_ELOCKED : rc;
     if (rc == 0) {
         hold(l);
     } else {
-        close_both(l);
+        unlock_both(l);
     }
     pthread_mutex_unlock(&mutex);
     return rc;
 }
 
-int rguard__wal_inherit_lock(struct wal_lock *l)
+int rguard__wal_inherit_lock(struct wal_lock *l, bool (*has_changed)(void *user), void *user)
 {
     RGUARD_ASSERT(l->state == INHERITED);
-    int rc = try_to_inherit(l);
+    int rc = try_to_inherit(l, has_changed, user);
     for (unsigned ms = 0; rc == RGUARD_ELOCKED && !l->has_waited && ms < PARENT_WAIT_MS; ms++) {
         usleep(1000);
-        rc = try_to_inherit(l);
+        rc = try_to_inherit(l, has_changed, user);
     }
     l->has_waited = rc != 0;
     return rc;
@@ -249,10 +261,7 @@ void rguard__wal_drop_lock(struct wal_lock *lock)
         at = &(*at)->next;
     }
     *at = lock->next;
-    /* A child of vfork() or posix_spawn() runs no fork handler, and may share the files for a while. */
-    (void)flock(lock->file, LOCK_UN);
-    (void)flock(lock->dir, LOCK_UN);
-    close_both(lock);
+    release(lock);
     pthread_mutex_unlock(&mutex);
     free(lock);
 }

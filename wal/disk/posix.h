@@ -93,8 +93,7 @@ struct disk_worker
 {
     pthread_t thread;
     sem_t wake;
-    bool started;
-    pid_t pid; /* The thread runs in this process, and not in a forked child. */
+    pid_t pid; /* The thread runs in this process, or in none if this is 0. */
     /* The worker adds one count to this EFD_SEMAPHORE eventfd for each job that it finishes. */
     int eventfd;
     atomic_int state;
@@ -103,7 +102,7 @@ struct disk_worker
     int result;
 };
 
-/* Starts the worker's thread, which will announce finished jobs on @eventfd. */
+/* Starts the worker's thread, unless it runs in this process. It will announce finished jobs on @eventfd. */
 int rguard__worker_start(struct disk_worker *h, int eventfd);
 /* Waits for the current job and ends the thread. It does nothing if the worker was never
  * started. */

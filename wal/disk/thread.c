@@ -42,6 +42,9 @@ static int thread_write_start(struct rguard_disk *d, struct rguard_file *f, cons
     RGUARD_TEST_ASSERT(len % DISK_BLOCK == 0 && (uintptr_t)buf % DISK_BLOCK == 0);
     struct disk_thread *t = (struct disk_thread *)d;
     int rc = rguard__worker_busy(&t->writer) ? -EBUSY : rguard__posix_file_limit(len, offset);
+    /* A child that has taken over its parent's log needs a writer of its own. */
+    rc = rc == 0 ? rguard__worker_start(&t->writer, t->eventfd) : rc;
+
     if (rc != 0) {
         return rc;
     }
@@ -58,7 +61,7 @@ static int thread_background(struct rguard_disk *d, int (*fn)(void *user),
                              void (*done)(void *user, int status), void *user)
 {
     struct disk_thread *t = (struct disk_thread *)d;
-    int rc = t->worker.started ? 0 : rguard__worker_start(&t->worker, t->eventfd);
+    int rc = rguard__worker_start(&t->worker, t->eventfd);
     if (rc != 0) {
         return rc;
     }

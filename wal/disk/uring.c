@@ -114,7 +114,7 @@ static int uring_background(struct rguard_disk *d, int (*fn)(void *user),
                             void (*done)(void *user, int status), void *user)
 {
     struct disk_uring *u = (struct disk_uring *)d;
-    int rc = u->worker.started ? 0 : rguard__worker_start(&u->worker, u->eventfd);
+    int rc = rguard__worker_start(&u->worker, u->eventfd);
     if (rc != 0) {
         return rc;
     }

@@ -50,8 +50,18 @@ static int create(pthread_t *thread, void *arg)
     return -rc;
 }
 
+/* A forked child has none of its parent's threads. */
+static bool runs(const struct disk_worker *h)
+{
+    return h->pid == getpid();
+}
+
 int rguard__worker_start(struct disk_worker *h, int eventfd)
 {
+    if (runs(h)) {
+        return 0;
+    }
+
     memset(h, 0, sizeof *h);
     h->eventfd = eventfd;
     atomic_init(&h->state, IDLE);
@@ -64,33 +74,25 @@ int rguard__worker_start(struct disk_worker *h, int eventfd)
         return rc;
     }
     (void)pthread_setname_np(h->thread, "rguard-disk");
-    h->started = true;
     h->pid = getpid();
     return 0;
 }
 
 void rguard__worker_stop(struct disk_worker *h)
 {
-    if (!h->started || h->pid != getpid()) {
+    if (!runs(h)) {
         return;
     }
     (void)sem_post(&h->wake); /* The thread sees this after any job that is still queued. */
     pthread_join(h->thread, NULL);
     sem_destroy(&h->wake);
-    h->started = false;
+    h->pid = 0;
 }
 
 int rguard__worker_run(struct disk_worker *h, int (*fn)(void *user), void *user)
 {
     if (atomic_load_explicit(&h->state, memory_order_relaxed) != IDLE) {
         return -EBUSY;
-    }
-    /* A child that has taken over its parent's log needs a thread of its own. */
-    if (h->pid != getpid()) {
-        const int rc = rguard__worker_start(h, h->eventfd);
-        if (rc != 0) {
-            return rc;
-        }
     }
     h->fn = fn;
     h->user = user;

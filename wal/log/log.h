@@ -203,6 +203,8 @@ static inline bool worker_is_busy(const rguard_wal *w)
 /* Returns 0 if this process may write to the log's directory, and otherwise RGUARD_ELOCKED or -errno (fork.c).
  * Each public function that may write calls it first. */
 int rguard__wal_claim(rguard_wal *w);
+/* Waits for the work that an open has begun in the background, so that a child of daemon() can take the log over. */
+void rguard__wal_settle(rguard_wal *w);
 
 /* Returns 0, or the error with which the log refuses appends and truncations. */
 static inline int writable(rguard_wal *w)

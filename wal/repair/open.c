@@ -175,6 +175,8 @@ int rguard__wal_open_inspecting(const char *dir, const struct rguard_wal_options
     rc = open_disk(disk, &o, in, out, report);
     if (rc == 0) {
         (*out)->lock = lock;
+        rguard__wal_settle(*out);
+
     } else {
         rguard__wal_drop_lock(lock);
     }
