@@ -12,6 +12,7 @@
 #include "guard/arena/window/window.h"
 #include "raftlog/libraft/workarounds.h"
 #include "raftlog/replica/replica.h"
+#include "tests/lib/wal/borrow.h"
 #include "unit.h"
 
 static struct cluster c;
@@ -280,6 +281,7 @@ static enum outcome append_with_a_failure(uint64_t first, int successes)
     static struct raft_heap heap = {
         .malloc = scarce_malloc, .calloc = scarce_calloc, .free = plain_free};
     struct rguard_libraft *lr = &leader->rep->libraft;
+    borrow_log(leader->rep->node.wal);
     allocations_left = successes;
     raft_heap_set(&heap);
     leader->rep->node.on_fatal = exit_as_ended;

@@ -5,6 +5,7 @@
 #include <setjmp.h>
 
 #include "shell.h"
+#include "tests/lib/wal/borrow.h"
 #include "unit.h"
 
 #include <raftguard/failpoint.h>
@@ -545,6 +546,7 @@ static void append_damaged(void *user)
     if (d->off != NULL) {
         switch_off(d->off);
     }
+    borrow_log(d->n->s.rep.node.wal);
     _exit(append(d->n, bytes, &req) == 0 ? 0 : 1);
 }
 
@@ -574,6 +576,7 @@ static void append_apart(void *user)
     uint8_t bytes[BYTES];
     fill(bytes);
     struct raft_entry entry = {.term = TERM, .type = RAFT_COMMAND, .buf = {bytes, BYTES}};
+    borrow_log(n->s.rep.node.wal);
     RGUARD_RAFT_LOG(&n->s.raft)->offset =
         rguard_wal_last_index(n->s.rep.node.wal) + 1 + (uint64_t)a->shift;
     _exit(n->s.rep.libraft.io.append(&n->s.rep.libraft.io, &req, &entry, 1, on_appended) == 0 ? 0

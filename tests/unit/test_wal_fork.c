@@ -50,6 +50,7 @@ static int write_in_child(rguard_wal *w)
     int rc = 0;
     if (fork() == 0) {
         alarm(60);
+        (void)!write(said, &rc, sizeof rc);
         rc = chdir("/") == 0 && read(go, &rc, 1) == 1 ? write_in_child(w) : -EIO;
         _exit(write(said, &rc, sizeof rc) != sizeof rc);
     }
@@ -104,6 +105,8 @@ static int run_parent_and_child(const struct fixture *f, enum between between)
         be_parent(f, between, go[0], said[1]);
     }
     close(said[1]);
+    /* The parent is ready, and so is the child, which shares the lock until it first runs. */
+    assert_int_equal(read(said[0], &rc, sizeof rc), sizeof rc);
     assert_int_equal(read(said[0], &rc, sizeof rc), sizeof rc);
     if (between >= OTHER_OPENS) {
         assert_int_equal(waitpid(parent, NULL, 0), parent);
