@@ -441,6 +441,10 @@ static void refuse_stranger(struct connection *conn, const struct rguard_frame *
     const struct rguard_channel_events *events = &conn->c->cfg.events;
     const uint64_t id = f->from;
     char why[96];
+    /* The key for datagrams comes between the HELLO and the frame that the owner waits for. */
+    if (f->type == RGUARD_FRAME_PROBE) {
+        return;
+    }
     if (events->stranger != NULL) {
         events->stranger(events->user, id);
     }
