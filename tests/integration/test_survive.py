@@ -116,9 +116,10 @@ class Guest(Survivor):
 
     def test_a_heap_with_another_interface_or_from_before_0_9_is_refused(self):
         """Such an older heap has today's version of the interface, but fewer functions."""
-        for version, less in ('"9.0.0"', 0), ("RGUARD__HEAP_INTERFACE", 8):
+        of_0_9 = "offsetof(struct rguard__heap, has_lost_write)"
+        for version, size in ('"9.0.0"', "sizeof heap"), ("RGUARD__HEAP_INTERFACE", f"{of_0_9} - 8"):
             source = f"""#include "guard/mitigation/heap.h"
-                static const struct rguard__heap heap = {{.version = {version}, .size = sizeof heap - {less}}};
+                static const struct rguard__heap heap = {{.version = {version}, .size = {size}}};
                 const struct rguard__heap *rguard_heap_interface(void) {{ return &heap; }}"""
             subprocess.run(["cc", "-D_GNU_SOURCE", f"-I{TREE}", f"-I{BIN.parents[1]}/include", "-shared", "-fPIC",
                             "-xc", "-", "-o", "other.so"], input=source, text=True, check=True)
