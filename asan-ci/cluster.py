@@ -83,6 +83,7 @@ class Cluster:
                  "--election": self.election_ms, "--heartbeat": self.election_ms // 10,
                  "--trace": f"{data}.trace", "--snapshot-threshold": self.snapshot_threshold}
         env = tools.environment()
+        env["RGUARD_FOUNDING"] = "all-empty"
         env.setdefault("RGUARD_ON_REPEAT", "stop")  # A mitigation would hide a bug from the sanitizer.
         if slow or number == 2:  # no tool sees what io_uring does with a buffer
             env.setdefault("RGUARD_WAL_BACKEND", "thread")

@@ -14,6 +14,9 @@
 ## make sanitize      clusters of rguard-kv under ASan, UBSan, TSan and Valgrind, and the examples in C++, Rust and Go (ALL=1: more)
 .PHONY: test check test-programs tests unit-tests mutants releases lint lint-changed format asan-ci asan-faults tsan-ci sanitize
 
+# The clusters of all tests and benchmarks found themselves.
+export RGUARD_FOUNDING := all-empty
+
 # ---- test programs
 
 C_TESTS  := $(patsubst %.c,$(B)/%,$(wildcard tests/unit/test_*.c tests/integration/test_*.c))

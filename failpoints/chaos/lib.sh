@@ -19,6 +19,7 @@
 ! declare -F begin >/dev/null || return 0 # rguard-chaos has read this file already.
 
 export LC_ALL=C # The shell's messages and numbers must not depend on the user's language.
+export RGUARD_FOUNDING=all-empty # The clusters are throwaway ones.
 CHAOS_LIB=$(realpath "${BASH_SOURCE[0]}")
 NAME=${0##*/} NAME=${NAME%.sh} ORIGIN=$PWD
 exec 3>&2 {REPORT}>&2

@@ -74,6 +74,7 @@ class Member:
         self.command = command + [word for name, value in flags.items() for word in (f"--{name}", str(value))]
         self.pid = 0  # This is the id of the process, while there is one.
         self.env = {name: value for name, value in os.environ.items() if name != "WATCHDOG_PID"} | {
+            "RGUARD_FOUNDING": "all-empty",
             "RGUARD_MATRIX_FILE": file.name, "RGUARD_FAILPOINTS": failpoints,
             "WATCHDOG_USEC": str(int(1e6 * times.watchdog))}
         self.supervisor: asyncio.Task[None] | None = None

@@ -60,6 +60,7 @@ static void warn_if_ignored(const char *assignment)
                                         "RGUARD_FAILPOINTS_SOCK",
                                         "RGUARD_FORCE",
                                         "RGUARD_FOREIGN",
+                                        "RGUARD_FOUNDING",
                                         "RGUARD_HEAP",
                                         "RGUARD_KV_DETECT",
                                         "RGUARD_KV_STRETCH",

@@ -48,6 +48,17 @@ const char *rguard__given_dir(const struct rguard_node *node);
 /* Prepares the quarantine of a re-sync. A lone replica moves its files there later, and needs nothing. A
  * group copies its part of the shared log into a new folder, for rguard__group_discard(). */
 int rguard__quarantine_prepare(const struct rguard_node *node);
+/* Returns where this replica's host notes that it is founded, or NULL if it is on no host. A group may set
+ * that, and the host then stores it. */
+bool *rguard__host_is_founded(const struct rguard_node *node);
+/* Returns true once for each host, and always for a replica without one. */
+bool rguard__is_first_to_wait(const struct rguard_node *node);
+/* Calls @check with each started replica on this one's host, and returns the first error, or 0. */
+int rguard__check_groups(const struct rguard_node *node,
+                         int (*check)(void *replica, char *errmsg, size_t cap), char *errmsg,
+                         size_t cap);
+/* Returns the key or the certificates of this replica, which are its host's if it has one. */
+struct rguard_tls_files rguard__tls_files(const struct rguard_node *node);
 /* Tells whether no other group is open on this replica's host. What concerns the whole process is
  * logged only then. */
 bool rguard__is_first_group(const struct rguard_node *node);

@@ -146,6 +146,7 @@ static void beat(rguard_host *h)
         rguard__outbox_beat(n);
     }
     rguard__recorder_tick(h->node.env.recorder); /* No group does, once all are quiesced. */
+    rguard__store_founding(h);
     rguard__host_scrub(h);
     tick_groups(h);
     say_if_stuck(h);

@@ -145,6 +145,9 @@ struct rguard_host
     struct rguard_bundle_share bundles;
     struct rguard_shared *shared;
     struct heap_check heap_check;
+    /* The empty groups of a founded host bootstrap without a command. The second says that this is stored. */
+    bool is_founded, has_stored_founding;
+    uint64_t groups_that_have_waited; /* So many groups have begun to wait for the command. */
     int stuck;      /* This error last kept old segments from being freed, and was logged. */
     bool said_full; /* True once it was logged that there are too many neighbours. */
     struct neighbour neighbours[NEIGHBOURS];
@@ -187,6 +190,9 @@ char *rguard__group_dir(const rguard_host *h, uint64_t group);
 int rguard__make_group_dir(const rguard_host *h, uint64_t group);
 /* Finishes the deletion of @group, if an earlier one was interrupted. */
 int rguard__finish_deletion(rguard_host *h, uint64_t group);
+
+/* Stores that the host is founded, if it has just become so. */
+void rguard__store_founding(rguard_host *h);
 
 /* ---- transport.c: neighbours, and the ready list --------------------------------------------- */
 

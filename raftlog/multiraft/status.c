@@ -71,6 +71,10 @@ static void sum_up(rguard_host *h, struct rguard_status_reply *out)
             rguard__status_of_peer(out, node, n->id);
         }
     }
+    rguard__status_line(out, "unfounded %d", !h->is_founded);
+    if (!h->is_founded && h->n_groups > 0) {
+        rguard__status_trouble(out, "asking", "its directory is empty, and it waits for its peers");
+    }
     const size_t extents = rguard__wal_damage(node->wal).extents;
     if (extents > 0) {
         rguard__status_trouble(out, "log_damaged", "its log is corrupt in %zu places", extents);
@@ -88,12 +92,21 @@ size_t rguard__host_status(rguard_host *h, uint64_t from,
     struct rguard_status_reply out = {.bytes = (char *)answer};
     const struct group *g =
         request->group != 0 ? rguard__group_log_owner(h->shared, request->group) : NULL;
+    /* Any of its groups founds the host. */
+    if (request->group == 0 && request->kind == RGUARD_STATUS_FOUND) {
+        for (g = TAILQ_FIRST(&h->groups); g != NULL && !takes_events(g);) {
+            g = TAILQ_NEXT(g, all);
+        }
+    }
     if (takes_events(g)) {
         return ask(g, from, *request, answer);
     }
     rguard__status_begin(&out, &h->node);
     if (request->group != 0) {
         rguard__status_line(&out, "error group %" PRIu64 " is not open there", request->group);
+    } else if (request->kind == RGUARD_STATUS_FOUND) {
+        rguard__status_line(&out,
+                            "error the host has opened no group, and so has no list of peers");
     } else if (request->kind == RGUARD_STATUS_HISTORY) {
         rguard__status_line(&out, "state up");
         rguard__status_of_history(&out, &h->node, request->index);

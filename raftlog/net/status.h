@@ -36,7 +36,9 @@ enum rguard_status_kind {
      * result is -EINPROGRESS until it is known. */
     RGUARD_STATUS_SNAPSHOT = 5,
     /* The node lists the records of its history whose serials are above the index (history/reply.c). */
-    RGUARD_STATUS_HISTORY = 6
+    RGUARD_STATUS_HISTORY = 6,
+    /* The node calls rguard_replica_found(), and replies with the result. */
+    RGUARD_STATUS_FOUND = 7
 };
 
 struct rguard_status_request

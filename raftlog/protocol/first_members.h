@@ -36,6 +36,9 @@ struct rguard_first_members
     uint32_t addresses; /* This is a checksum of their addresses. */
     bool is_founder;    /* True while the node counts as a founder. */
     uint64_t ids[RGUARD_MAX_MEMBERS];
+    /* These come with a peer's handshake. Its bootstrap token stems from a command to found the cluster; it
+     * has RGUARD_FOUNDING_NEVER; it is a group of a multi-Raft host that is founded. */
+    bool is_commanded, never_founds, host_is_founded;
 };
 
 enum rguard_members_difference {
@@ -65,6 +68,9 @@ bool rguard__first_members_judge(struct rguard_peers *ps, struct rguard_peer_sta
  * options name. */
 bool rguard__first_members_would_differ(const struct rguard_peers *ps,
                                         const struct rguard_peer_state *c);
+/* Returns true if the peer @c has the very ids and addresses that this node's options name. */
+bool rguard__first_members_are_own(const struct rguard_peers *ps,
+                                   const struct rguard_peer_state *c);
 /* Returns true if the last handshake of the peer @c is older than its first entry, which this node
  * would have to compare with its own. */
 bool rguard__first_members_are_awaited(const struct rguard_peers *ps,

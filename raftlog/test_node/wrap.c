@@ -43,6 +43,8 @@ struct rguard_engine *rguard__test_wrap(struct rguard_test_node *node, void *use
     if (engine.digest == NULL && node->check == NULL) {
         errx(EX_SOFTWARE, "struct rguard_engine: with verbs, it needs digest()");
     }
+    /* The tools make throwaway clusters. */
+    o->founding = o->founding != RGUARD_FOUNDING_AUTO ? o->founding : RGUARD_FOUNDING_ALL_EMPTY;
     o->engine = node->engine = &engine;
     o->policy = o->policy == 0 && engine.n_arenas > 0 ? RGUARD_POLICY_REWIND : o->policy;
     must(rguard__test_add_faults(&engine, node, plant, guilty != NULL ? guilty : ""),

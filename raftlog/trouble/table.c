@@ -342,7 +342,8 @@ static const struct rguard_trouble rows[] = {
     {"receiving", LASTS, INFO, "The member is receiving a snapshot.", "Wait."},
     {"closing", ASKED, INFO, "The member is shutting down.", "Start it again when it has ended."},
     {"asking", LASTS, INFO, "The member's directory is empty, and it waits for its peers.",
-     "It joins the others once they have a leader. Start those that are down."},
+     "It joins the others once they have a leader. Start those that are down, each on its own "
+     "volume. Only if the cluster is new and has never had data, found it:\n  {member} found"},
     {"joining", LASTS, INFO, "The node has asked to join, and has not been added yet.",
      "Check the address after --join, and read the leader's log."},
     {"removed", LASTS, INFO, "The node is not a member of the cluster.",

@@ -38,6 +38,8 @@ from resp import Client, TypedClient
 
 # A test that is told to end must still end the nodes that it has started.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
+# The clusters of tests and benchmarks found themselves, also in a script that is started by hand.
+os.environ["RGUARD_FOUNDING"] = "all-empty"
 
 TREE = Path(__file__).resolve().parents[2]
 # The programs in this folder have test switches.

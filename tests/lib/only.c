@@ -10,6 +10,12 @@
 
 #include <cmocka.h>
 
+/* The clusters of the tests are throwaway ones, so they found themselves. */
+__attribute__((constructor)) static void found_all_empty(void)
+{
+    (void)setenv("RGUARD_FOUNDING", "all-empty", 1);
+}
+
 /* The variable is removed, so that the programs which a test starts run all of their own tests. */
 __attribute__((constructor)) static void pick_one_test(void)
 {

@@ -69,6 +69,7 @@ def main() -> str | int:
     sys.path.insert(1, str(file.parent))
     # Many tests crash a node on purpose.
     resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
+    os.environ["RGUARD_FOUNDING"] = "all-empty"  # The clusters of the tests are throwaway ones.
     tap, loader = Tap(file), unittest.TestLoader()
     if only := os.environ.pop("RGUARD_TEST_ONLY", ""):
         loader.testNamePatterns = [f"*.{only}"]

@@ -340,6 +340,9 @@ static struct rguard_replica_options options_of(struct node *n, struct guarded *
     if (w->schedule->setup.is_drawn) {
         options_of_setup(n, &options);
     }
+    if (options.founding == RGUARD_FOUNDING_AUTO) {
+        options.founding = RGUARD_FOUNDING_ALL_EMPTY;
+    }
     return options;
 }
 

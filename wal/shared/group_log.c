@@ -411,6 +411,16 @@ struct group_log *rguard__group_log_find(const struct rguard_shared *s, uint64_t
     return i < s->n && s->groups[i].id == id ? s->groups[i].group : NULL;
 }
 
+bool rguard__shared_has_entries(const struct rguard_shared *s)
+{
+    for (size_t i = 0; i < s->n; i++) {
+        if (s->groups[i].group->wal.tail_index != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 uint64_t rguard__shared_next(const struct rguard_shared *s, uint64_t after)
 {
     size_t i = after < UINT64_MAX ? position(s, after + 1) : s->n;

@@ -44,6 +44,8 @@ int rguard__shared_flush(struct rguard_shared *s);
 uint64_t rguard__shared_durable(const struct rguard_shared *s);
 /* Returns 0, or the error that keeps compaction from freeing old segments. */
 int rguard__shared_stuck(const struct rguard_shared *s);
+/* Tells whether any group has ever had an entry. */
+bool rguard__shared_has_entries(const struct rguard_shared *s);
 /* Returns the lowest group id above @after that has a log, or 0 if there is none. */
 uint64_t rguard__shared_next(const struct rguard_shared *s, uint64_t after);
 

@@ -670,6 +670,7 @@ static void node_environment(const struct cv_cluster *c, const struct cv_node *n
     snprintf(text, sizeof text, "/proc/%d/fd/%d/n%u.fp", (int)supervisor, c->dir_fd, node->id);
     unlink(text);
     setenv("RGUARD_FAILPOINTS_SOCK", text, 1);
+    setenv("RGUARD_FOUNDING", "all-empty", 1);
     snprintf(text, sizeof text, "%s%s%s", c->needs & CV_NEEDS_QUARANTINE ? "quarantine," : "",
              c->needs & CV_NEEDS_SEAL ? "seal," : "", c->needs & CV_NEEDS_AUDIT ? "audit" : "");
     setenv("RGUARD_KV_DETECT", text, 1);

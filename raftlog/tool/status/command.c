@@ -56,6 +56,8 @@ static const char member_help[] =
     "HOST:PORT at which any member listens for its peers. Finds the leader, waits while it is\n"
     "busy, and asks the next one for the outcome if it is lost.\n"
     "\n"
+    "  found                 founds a new cluster, once, if all its first members are there and "
+    "empty\n"
     "  list [--json]         shows the members, also without a leader\n"
     "  add ID HOST:PORT      adds a standby (non-voter) at its peer address\n"
     "  promote ID            gives a standby a vote, when it has caught up\n"
@@ -228,6 +230,11 @@ static int member_subcommand(struct st_options *o, char **words, unsigned n)
     }
     if (o->json) {
         return st_complain(o, ST_EXIT_USAGE, "--json", "is only for list");
+    }
+    if (strcasecmp(words[0], "found") == 0) {
+        o->founds = true;
+        return n == 1 ? operate(o, st_found)
+                      : st_complain(o, ST_EXIT_USAGE, words[1], "unexpected argument");
     }
     if (strcasecmp(words[0], "snapshot") == 0) {
         return n == 1 || (n == 2 && st_number(words[1], &o->snapshot_id) && o->snapshot_id != 0)

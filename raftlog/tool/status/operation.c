@@ -87,6 +87,11 @@ static bool is_ambiguous(const struct st_operation *op)
     return op->cluster != 0 && cluster != 0 && op->cluster != cluster;
 }
 
+static bool may_answer_later(const struct st_options *o, const struct st_node *node)
+{
+    return node->outcome == ST_SILENT || (o->founds && node->outcome == ST_DOWN);
+}
+
 static int look(struct st_operation *op, st_step *step)
 {
     const struct st_options *o = op->o;
@@ -95,11 +100,11 @@ static int look(struct st_operation *op, st_step *step)
         return op->sent ? ST_EXIT_UNKNOWN : ST_EXIT_FAILED;
     }
     if (!st_diagnose(&op->survey, &op->diagnosis)) {
-        const bool hopeless = !op->answered && op->survey.nodes[0].outcome != ST_SILENT;
+        const bool hopeless = !op->answered && !may_answer_later(o, &op->survey.nodes[0]);
         return hopeless ? st_complain_of_silence(o, &op->survey)
                         : st_wait_for(op, "no member answers");
     }
-    if (d->of_hosts) {
+    if (d->of_hosts && !o->founds) {
         return st_complain(o, ST_EXIT_USAGE, "--group", "is needed for a multi-Raft host");
     }
     if (is_ambiguous(op)) {

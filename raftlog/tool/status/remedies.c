@@ -50,7 +50,7 @@ enum circumstance {
     LOAD_FAILS,
     /* A majority of the voters has a process, although some of those do not answer. */
     MOST_RUN,
-    NOBODY_HAS_DATA,
+    HAS_CLUSTER,
     /* All members answer, and a restart would not give a majority of them the same state. */
     TIE_IS_STORED
 };
@@ -120,10 +120,9 @@ static const struct
     {"resyncing", ALL_ANSWER,
      "It needs a leader with a majority of the others. If there can be none, stop it, and see what "
      "is left:\n  rguard-wal verify {dir}"},
-    {"asking", NOBODY_HAS_DATA,
-     "It joins the others once they have a leader. If the cluster is new and has never had data, "
-     "start its nodes once with --founding all-empty."},
-    {"asking", ALL_ANSWER, "It joins the others once they have a leader. Mend their troubles."},
+    {"asking", HAS_CLUSTER,
+     "It joins the others once they have a leader. Mend their troubles, and start those that are "
+     "down."},
 };
 
 static void add_quoted(struct rguard_text *out, const char *text)
@@ -249,7 +248,7 @@ static bool holds(enum circumstance when, const struct st_diagnosis *d, const st
                               0,
         [LOAD_FAILS] = load_fails,
         [MOST_RUN] = running >= d->majority,
-        [NOBODY_HAS_DATA] = d->absent == 0 && d->cluster == 0,
+        [HAS_CLUSTER] = d->cluster != 0,
         [TIE_IS_STORED] = d->absent == 0 && confirmed < d->majority};
     return all[when];
 }

@@ -12,6 +12,7 @@
  *     collect.c    gathers what a report of a fault needs
  *     operation.c  repeats the steps of the other two commands, and sends their requests
  *     member.c     has the leader change the members, and waits for the outcome
+ *     found.c      founds a new cluster, and waits for its leader
  *     change.c     parses a change, and recognises its result
  *     snapshot.c   has one member after the other take a snapshot
  *     reject.c     has the leader reject an entry, and waits for the effect
@@ -61,6 +62,7 @@ struct st_options
     struct st_addresses listed;
     uint64_t group, index, timeout_ms;
     bool json, force, history, collects;
+    bool founds; /* The nodes may still be starting, and may be multi-Raft hosts. */
     struct rguard_change change;
     uint64_t snapshot_id; /* This member is to take a snapshot, or with 0 all. */
 };
@@ -106,6 +108,7 @@ struct st_reply
     uint64_t blocked, rejected, mitigations, tolerated, bad_reads, restarts;
     uint64_t disk_free;        /* This is UINT64_MAX if it is not known. */
     uint64_t groups, troubled; /* A host has this many groups, and this many in trouble. */
+    uint64_t unfounded;        /* This is 1 on a host that waits to be founded. */
     /* The last violation was this many seconds ago, and has this kind and text. */
     uint64_t violation_age;
     const char *violation_kind, *violation;
@@ -302,7 +305,7 @@ int st_request(struct st_operation *op, const struct st_reply *to,
 /* ---- member.c, snapshot.c, reject.c, command.c ----------------------------------------------- */
 
 /* These are the steps of the commands. */
-st_step st_list, st_change, st_snapshot, st_reject;
+st_step st_found, st_list, st_change, st_snapshot, st_reject;
 
 /* These are the three commands. Each returns its exit code. @prefix is "rguard-", or "rguard-kv " for
  * the subcommands of that program. */

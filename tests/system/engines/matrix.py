@@ -160,6 +160,7 @@ def start(build: Path, program: str, words: Iterable[object], allocator: str,
           off: str = "") -> tuple[list[str], str, str]:
     """Runs a program on solo.c under the allocator, with the test switches `off`. Returns what execute() does."""
     env = {name: value for name, value in os.environ.items() if name.startswith(("RGUARD_TEST_", "LD_LIBRARY_PATH"))}
+    env["RGUARD_FOUNDING"] = "all-empty"
     env |= environment(build, allocator) | ({"RGUARD_TEST_OFF": off} if off else {})
     suffix = f"-{allocator}" if allocator in ("asan", "checked") else ""
     command = [f"{build}/bin/{program}{suffix}", f"127.0.0.1:{free_port()}", *map(str, words)]
