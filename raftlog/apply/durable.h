@@ -22,6 +22,10 @@ enum rguard_start {
  * directory's newest snapshot, or zeros. */
 int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start,
                           struct rguard_mark newest, char *errmsg, size_t cap);
+/* Tells whether no start on this directory has accepted a state of the engine yet. */
+bool rguard__durable_is_new(const struct rguard_apply *ap);
+/* Notes on disk that the state is now this directory's to keep or replace. */
+void rguard__durable_accept(struct rguard_apply *ap);
 /* Writes into @errmsg why a state with content is not emptied, and returns RGUARD_EFOREIGN. */
 int rguard__refuse_content(const struct rguard_apply *ap, char *errmsg, size_t cap);
 /* Makes the engine's present state this directory's, as of the entry @index of @term. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* start.c calls these functions of founding.c, for an engine that may bring data of its own. */
+/* These functions of founding.c and vacancy.c are for an engine that may bring data of its own. */
 #ifndef RGUARD_RAFTLOG_FOUNDING_H
 #define RGUARD_RAFTLOG_FOUNDING_H
 
@@ -16,5 +16,10 @@ int rguard__refuse_unless_empty(void *replica, bool *has_copy, char *errmsg, siz
  * engine's. It blocks until that state is on the disk. */
 int rguard__found_from_state(rguard_replica *rep, const struct raft_configuration *conf,
                              char *errmsg, size_t cap);
+
+/* These two save the state before libraft runs. The first only writes it to @out. The second stores it as the snapshot @s, with
+ * the checks that any snapshot gets. */
+int rguard__write_now(struct rguard_apply *ap, uint64_t index, rguard_stream out);
+int rguard__save_now(rguard_replica *rep, struct raft_snapshot s, uint64_t cluster);
 
 #endif

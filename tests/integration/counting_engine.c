@@ -11,6 +11,7 @@
  *     stored_digest        its digest is N, whatever the content
  *     no_snapshots         it cannot save its state
  *     stamps               each snapshot has a time
+ *     noise                each snapshot has 200 random bytes
  *     ticks                the first snapshot of the process has another time than all later ones
  *     no_space=N           the Nth snapshot of the process finds the disk full
  *     aborts_in_save=N     the Nth snapshot of the process crashes
@@ -128,6 +129,12 @@ static int view_files(void *user, void *view, const char *dir)
         snprintf(path, sizeof path, "%s/time", dir);
         (void)write_database(path,
                              (struct database){.count = has("ticks") ? saves > 1 : uv_hrtime()});
+    }
+    for (int i = 0; has("noise") && i < 5; i++) {
+        struct database noise;
+        snprintf(path, sizeof path, "%s/noise%d", dir, i);
+        arc4random_buf(&noise, sizeof noise);
+        (void)write_database(path, noise);
     }
     snprintf(path, sizeof path, "%s/db", dir);
     return write_database(path, *(struct database *)view);

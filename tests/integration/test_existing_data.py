@@ -36,6 +36,7 @@ class FirstStartWithoutTheOption(CountingTest):
         self.assertEqual(self.a.logged("differs from its copy"), 4)
         for copy in self.a.files("quarantine-snap*"):
             copy.rename(copy.with_name(copy.name.removeprefix("quarantine-")))
+        self.a.give(Database())
         self.a.ends(REFUSED, "silent seed=7")
         self.assertEqual(self.a.stored().count, DATA)
 

@@ -2,6 +2,7 @@
 """Neither a first start nor a replay empties a database whose engine does not report its content, and an empty one
 starts. The engine is counting_engine.c."""
 import itertools
+import random
 import shutil
 import signal
 import tempfile
@@ -55,13 +56,20 @@ class FirstStart(Silent):
                 self.assertEqual(self.a.files("quarantine-*") + self.a.files(KEPT), [])
 
     def test_an_empty_database_starts_although_its_snapshots_vary(self):
-        for words in "no_digest stamps", "no_digest ticks":
+        for words in "no_digest stamps", "no_digest ticks", "stamps", "stored_digest noise":
             with self.subTest(words):
                 self.anew(0)
                 self.serves(words, 0)
 
-    def test_content_that_cannot_be_told_from_a_time_stays_in_a_copy(self):
-        words = "silent no_digest stamps"
+    def test_content_is_refused_although_its_snapshots_vary(self):
+        for words in "no_digest stamps", "stored_digest stamps", "no_digest noise", "noise":
+            with self.subTest(words):
+                self.anew(DATA)
+                for _ in range(2):
+                    self.keeps(f"silent {words}")
+
+    def test_content_that_only_a_wrong_digest_denies_stays_in_a_copy(self):
+        words = "silent stored_digest noise"
         self.anew(DATA)
         self.serves(words, 0)
         copy, = self.a.files("quarantine-*")
@@ -69,6 +77,76 @@ class FirstStart(Silent):
         self.anew(0)
         copy.rename(self.a.home / "data" / KEPT)
         self.serves(f"source {words}", DATA)
+
+    def test_a_database_that_has_changed_since_a_kill_stays_and_so_does_the_copy(self):
+        for words in *BLIND, "silent", "no_digest":
+            with self.subTest(words):
+                self.anew(DATA)
+                self.a.ends(KILLED, f"silent {words} alone killed_in_load=1")
+                self.a.give(Database(count=5))
+                for founding in "", "source":
+                    self.a.ends(REFUSED, f"{founding} {words} alone")
+                    self.assertEqual(self.a.stored(), Database(count=5))
+                # The refusal says how to get the earlier data.
+                self.assertRegex(self.a.said(), f"copy .*/quarantine-interrupted-1: .* as {KEPT}")
+                copy = self.a.files("quarantine-interrupted-1")[0].rename("copy")
+                self.anew(0)
+                copy.rename(self.a.home / "data" / KEPT)
+                self.serves(f"source {words}", DATA)
+
+    def test_a_power_failure_takes_back_what_a_failed_comparison_has_loaded(self):
+        for words in "silent no_digest", "silent says_empty no_digest":
+            with self.subTest(words):
+                self.anew(DATA)
+                self.keeps("silent no_digest no_space=2")
+                self.a.give(Database())
+                self.keeps(words)
+
+    def test_no_cluster_is_founded_from_a_stored_digest_that_has_outlasted_its_content(self):
+        self.anew(DATA)
+        self.keeps("silent stored_digest seed=7")
+        self.a.give(Database())
+        self.a.ends(REFUSED, "source silent stored_digest seed=7 alone")
+
+    def test_a_directory_that_has_a_cluster_compares_its_first_database(self):
+        self.serves("in_memory", 0)
+        self.a.give()
+        self.a.ends(KILLED, "silent no_digest alone killed_in_load=1")
+        for _ in range(2):
+            self.keeps("silent no_digest")
+        self.a.files("quarantine-*")[0].unlink()
+        self.a.give(Database())
+        self.serves("silent no_digest", 1)
+
+    def test_a_save_that_keeps_crashing_has_to_wait(self):
+        self.anew(DATA)
+        for _ in range(2):
+            self.a.ends(-signal.SIGABRT, "silent no_digest alone never_campaigns aborts_in_save=1")
+        self.keeps("silent no_digest never_campaigns aborts_in_save=1")
+        self.assertRegex(self.a.said(), r"view_files\(\) has ended the process 2 times in a row: .* again in \d+ s")
+
+    def test_no_series_of_faults_loses_content_or_refuses_an_empty_database(self):
+        for seed in range(12):
+            draw = random.Random(seed)
+            words, count = draw.choice((*BLIND, "silent", "silent no_digest stamps")), draw.choice((0, DATA))
+            with self.subTest(words, seed=seed):
+                self.anew(count)
+                given = {count}
+                for step in range(4):
+                    fault = draw.choice(("killed_in_load=1", "no_space=2"))
+                    self.a.start(f"{words} alone {fault}", ready=False).exit_code()
+                    if count and self.a.files(KEPT) and draw.random() < 0.5:
+                        # The power fails before a load is synced, or the user changes the database.
+                        other = draw.choice((0, DATA + 1 + step))
+                        given |= {self.a.stored().count, other}
+                        self.a.give(Database(count=other))
+                if not count:
+                    self.serves(words, 0)
+                    continue
+                self.a.ends(REFUSED, f"{words} alone")
+                places = [file.read_bytes() for file in (self.a.home / "db", *self.a.files("quarantine-*"))]
+                for data in given - {0}:
+                    self.assertTrue(any(bytes(32) + data.to_bytes(8, "little") in place for place in places), data)
 
     def test_an_engine_that_cannot_be_saved_has_to_say_that_it_is_empty(self):
         self.anew(DATA)

@@ -8,6 +8,7 @@
  * written. A power failure leaves what was durable, and any part of the rest. */
 #include "sim.h"
 #include "sim_death.h"
+#include "tests/sim/general/shared.h"
 
 #include "guard/support/testing.h"
 #include "guard/support/thread.h"
@@ -295,8 +296,9 @@ static void refused(struct node *n, int rc)
     gone(n);
     bool passing = rc == -EIO || rc == -ENOSPC || rc == -EMFILE || rc == -ENOMEM ||
                    (rc == -EXDEV && n->links_fail);
-    if (n->sharing.load_has_erred) {
-        world_at(w, w->now + w->election, EV_BOOT, n); /* No program starts without its state. */
+    /* No program starts without its state, and no first start during the pause after crashes in its save. */
+    if (n->sharing.load_has_erred || (rc == -EAGAIN && save_bug_is_open(n))) {
+        world_at(w, w->now + w->election, EV_BOOT, n);
     } else if (w->is_mistyped && !n->is_moved && strstr(n->why, "has been moved") != NULL) {
         n->is_moved = true;
         world_at(w, w->now + 10 * MS, EV_BOOT, n);

@@ -68,6 +68,7 @@ static void begin(unsigned voters)
     engine_flags = 0;
     open_engine();
     assert_int_equal(rguard__durable_start(&rep->apply, RGUARD_START_FIRST, position, NULL, 0), 0);
+    rguard__durable_accept(&rep->apply);
     assert_int_equal(rguard__durable_invalidate(&rep->apply), 0);
     rguard__commit(&rep->apply, POSITION, TERM);
 }

@@ -138,6 +138,8 @@ bool rguard__snapshot_is_queued(const rguard_replica *rep);
 void rguard__save_failed(rguard_replica *rep, enum rguard__callback callback, bool in_child);
 /* Takes over the crashes of earlier processes, unless that has been done. */
 void rguard__save_resume(rguard_replica *rep);
+/* Returns how many ms ago a snapshot has last ended a process. */
+uint64_t rguard__save_ended_ago_ms(const rguard_replica *rep);
 /* Returns how many snapshots in a row the engine is known to have crashed in. */
 unsigned rguard__save_crashes(const rguard_replica *rep);
 /* Tells whether a snapshot that has ended a process is to be tried again, once the pause allows it. */

@@ -16,6 +16,8 @@ static struct saver
     /* The bug has struck so often, and must not do so again before this time. */
     unsigned strikes;
     vtime pause_ends;
+    /* It has last struck at this time, which a real node has in its file. */
+    vtime struck_at;
 } savers[MAX_NODES];
 
 static const struct world *world;
@@ -45,16 +47,14 @@ void save_bug_strike(struct node *n, enum save_call call)
     if (s->bug == SAVE_IS_RIGHT || s->call != call || n->sharing.has_fix || w->liveness_phase) {
         return;
     }
-    /* A first start cannot go on without comparing its database with the empty state, so it only tries again. */
-    const rguard_replica *rep = replica_of(n);
-    const bool compares = !rguard__has_started(&rep->node) && !rep->peers.founding.from_state;
-    if (w->now < s->pause_ends && !compares) {
+    if (w->now < s->pause_ends) {
         world_fail(w, RUN_LIVENESS, "node %u saves again too soon after %u crashes",
                    (unsigned)n->id, s->strikes);
     }
     const struct rguard__call here = rguard__call_here();
     s->stored = (struct rguard__end){here.callback, here.subject, .count = s->stored.count + 1};
     s->strikes++;
+    s->struck_at = w->now;
     s->pause_ends = w->now + pause_of(w, s) / 2;
     shared_count_strike(n);
     if (s->bug == SAVE_CRASHES) {
@@ -99,4 +99,10 @@ WRAP(void, rguard__ends_clear, struct rguard__ends *e, enum rguard__task task)
         savers[world->current->id - 1].stored.count = 0;
     }
     __real_rguard__ends_clear(e, task);
+}
+
+WRAP(uint64_t, rguard__save_ended_ago_ms, const rguard_replica *rep)
+{
+    (void)rep;
+    return (uint64_t)(world->now - savers[world->current->id - 1].struck_at) / MS;
 }
