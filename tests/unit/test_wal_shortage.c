@@ -400,6 +400,25 @@ TEST_EACH_BACK_END(a_file_size_limit_is_an_error)
     assert_int_equal(in_child(beyond_the_limit, *state), 0);
 }
 
+/* ---- a log that somebody deletes to free space ---- */
+
+TEST_EACH_BACK_END(no_record_in_a_deleted_segment_is_acknowledged)
+{
+    struct fixture *f = *state;
+    struct rguard_wal_options o = small(f);
+    struct outcome out = {0, -1};
+    uint8_t *data;
+    rguard_wal *w = must_open(f, &o);
+    append_range(w, 1, 1, 1, 100, 1);
+    assert_int_equal(unlink(PATH(f->dir, NTH_SEGMENT(1))), 0);
+    assert_int_equal(queue_record(w, 2, 1, 100, &data, &out), 0);
+    assert_int_not_equal(rguard_wal_flush(w), 0);
+    assert_int_equal(out.calls, 1);
+    assert_int_equal(out.status, -ENOENT);
+    free(data);
+    (void)rguard_wal_close(w);
+}
+
 /* ---- what killed processes leave ---- */
 
 #define SNAPSHOT "tmp-snapshot-00000000000000000012-00000000000000000003"

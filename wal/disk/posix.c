@@ -66,16 +66,17 @@ static int clear_nonblock(int fd)
     return flags < 0 || fcntl(fd, F_SETFL, flags & ~O_NONBLOCK) != 0 ? -errno : 0;
 }
 
-static int accept_file(int fd)
+static int accept_file(struct rguard_file *f)
 {
     struct stat st;
-    if (fstat(fd, &st) != 0) {
+    if (fstat(f->fd, &st) != 0) {
         return -errno;
     }
     if (!S_ISREG(st.st_mode)) {
         return S_ISDIR(st.st_mode) ? -EISDIR : -EINVAL;
     }
-    return clear_nonblock(fd);
+    f->counts_links = st.st_nlink > 0;
+    return clear_nonblock(f->fd);
 }
 
 static int reserve_open(struct disk_posix *d, const char *name, int flags);
@@ -96,7 +97,7 @@ int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struc
          * created the file already, so O_EXCL is dropped. */
         f->fd = reserve_open(posix_of(d), name, flags & ~O_EXCL);
     }
-    int rc = f->fd < 0 ? f->fd : accept_file(f->fd);
+    int rc = f->fd < 0 ? f->fd : accept_file(f);
     if (rc == 0) {
         *out = f;
         return 0;
@@ -168,6 +169,18 @@ int rguard__posix_file_limit(uint64_t len, uint64_t offset)
         return 0;
     }
     return -EFBIG;
+}
+
+/* fstat() would ask for the file's times too, and newer kernels then store a new one with each write. */
+int rguard__posix_check_start(const struct rguard_file *f, uint64_t len, uint64_t offset)
+{
+    struct statx st;
+    if (f->counts_links &&
+        statx(f->fd, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_NLINK, &st) == 0 &&
+        (st.stx_mask & STATX_NLINK) != 0 && st.stx_nlink == 0) {
+        return -ENOENT;
+    }
+    return rguard__posix_file_limit(len, offset);
 }
 
 static int write_with(struct rguard_file *f, const void *buf, size_t len, uint64_t offset,

@@ -15,6 +15,7 @@
 struct rguard_file
 {
     int fd;
+    bool counts_links; /* Some file systems report 0 links for every file. */
 };
 
 /* A disk keeps this many file descriptors in reserve, so that it can still open files when the
@@ -76,6 +77,8 @@ void rguard__posix_pin(struct rguard_file *f);
 /* Returns -EFBIG if a write would reach beyond RLIMIT_FSIZE, and otherwise 0. Call it before every
  * write, because the kernel answers such a write with SIGXFSZ, which ends the process. */
 int rguard__posix_file_limit(uint64_t len, uint64_t offset);
+/* Works as that, before a write_start(). It returns -ENOENT if @f has been deleted, since no write to it is durable then. */
+int rguard__posix_check_start(const struct rguard_file *f, uint64_t len, uint64_t offset);
 
 /* ---- file descriptors; these are thread-safe ---- */
 

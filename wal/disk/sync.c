@@ -32,7 +32,7 @@ static int sync_write_start(struct rguard_disk *d, struct rguard_file *f, const 
 {
     RGUARD_TEST_ASSERT(len % DISK_BLOCK == 0 && (uintptr_t)buf % DISK_BLOCK == 0);
     struct disk_sync *s = (struct disk_sync *)d;
-    int rc = s->pending ? -EBUSY : rguard__posix_file_limit(len, offset);
+    int rc = s->pending ? -EBUSY : rguard__posix_check_start(f, len, offset);
     if (rc != 0) {
         return rc;
     }

@@ -41,7 +41,7 @@ static int thread_write_start(struct rguard_disk *d, struct rguard_file *f, cons
 {
     RGUARD_TEST_ASSERT(len % DISK_BLOCK == 0 && (uintptr_t)buf % DISK_BLOCK == 0);
     struct disk_thread *t = (struct disk_thread *)d;
-    int rc = rguard__worker_busy(&t->writer) ? -EBUSY : rguard__posix_file_limit(len, offset);
+    int rc = rguard__worker_busy(&t->writer) ? -EBUSY : rguard__posix_check_start(f, len, offset);
     /* A child that has taken over its parent's log needs a writer of its own. */
     rc = rc == 0 ? rguard__worker_start(&t->writer, t->eventfd) : rc;
 

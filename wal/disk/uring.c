@@ -84,7 +84,7 @@ static int uring_write_start(struct rguard_disk *d, struct rguard_file *f, const
 {
     RGUARD_TEST_ASSERT(len % DISK_BLOCK == 0 && (uintptr_t)buf % DISK_BLOCK == 0);
     struct disk_uring *u = (struct disk_uring *)d;
-    int rc = u->pending ? -EBUSY : rguard__posix_file_limit(len, offset);
+    int rc = u->pending ? -EBUSY : rguard__posix_check_start(f, len, offset);
     if (rc != 0) {
         return rc;
     }
