@@ -44,6 +44,9 @@ void rguard__heap_begin(void)
         if (RGUARD__UNLIKELY(!c->stack.has_asked)) {
             rguard__find_stack(c);
         }
+        if (RGUARD__UNLIKELY(RGUARD__LOAD(rguard__heap_mitigates))) {
+            rguard__hold_preview();
+        }
         c->applying = true;
     }
 }

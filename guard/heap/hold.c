@@ -11,8 +11,12 @@
 /* After each apply, this many of the blocks that were held before it are searched for writes. */
 #define NEWEST 2u
 #define QUEUE  (RGUARD__HOLD_BLOCKS + 1)
-/* For this many of the last lost writes, it is remembered which apply had moved their block. */
+/* For this many of the last lost writes, it is remembered in which block they were. */
 #define LOSSES 32u
+/* The blocks that have last outgrown their room are searched before and after each apply, so that a lost write has a known
+ * command. Each apply pays for that, so they are at most so many, with so many bytes together. */
+#define CLOSE_BLOCKS 32u
+#define CLOSE_BYTES  ((size_t)128 << 10)
 /* An apply is known by the position of the first block that it has had held. This stands for none. */
 #define NO_APPLY UINT64_MAX
 
@@ -28,9 +32,19 @@ enum release {
 
 static pthread_mutex_t *const lock = &rguard__mitigations_lock;
 static uint64_t hits[RGUARD__ERRORS], n_lost;
-/* The block of the lost write number n was moved by the apply movers[n % LOSSES]. Any thread may find the write,
- * and the block may leave the queue before that apply ends. */
-static uint64_t movers[LOSSES];
+/* The lost write number n is losses[n % LOSSES]. Any thread may find the write, and its block may leave the queue before
+ * the apply ends. */
+static struct loss
+{
+    uint64_t position; /* Its block had this place in the queue. */
+    uint64_t mover;    /* This apply had moved the block. */
+    bool is_close;     /* The block was searched around each apply. */
+} losses[LOSSES];
+/* These are the positions of those blocks, from `head` up to `tail`, modulo CLOSE_BLOCKS. */
+static struct
+{
+    uint64_t head, tail, each[CLOSE_BLOCKS];
+} close_blocks;
 /* This stack allocated the block whose padding was last found written to. */
 static uint64_t last_hit[RGUARD_SLOT_FRAMES];
 
@@ -48,10 +62,13 @@ static struct
         size_t watched;
         uint64_t apply; /* This apply has had the block held. */
         enum release release;
+        bool is_close;
     } each[QUEUE];
 } held;
 /* This is the position of the first block that this thread's running apply has had held, if any. */
 static RGUARD__PER_THREAD uint64_t first_of_apply = NO_APPLY;
+/* When that apply began, so many writes had been lost, and the queue ended here. */
+static RGUARD__PER_THREAD uint64_t lost_before_apply, tail_before_apply;
 /* True if this thread's last review has found a lost write of its own apply. */
 static RGUARD__PER_THREAD bool has_lost_write;
 
@@ -153,7 +170,7 @@ static void inspect(uint64_t position)
         return;
     }
     if (h->release == OUTGROWN) {
-        movers[n_lost % LOSSES] = h->apply;
+        losses[n_lost % LOSSES] = (struct loss){position, h->apply, h->is_close};
     }
     __atomic_add_fetch(h->release == FREED ? &hits[RGUARD__USE_AFTER_FREE] : &n_lost, 1,
                        __ATOMIC_RELEASE);
@@ -179,11 +196,23 @@ static void inspect_some(void)
     }
 }
 
-/* Tells whether a write was lost in a block that @apply has moved. */
-static bool is_mover(uint64_t apply)
+/* A write to such a block is never reported, so the lock is kept. */
+static void inspect_close_blocks(void)
 {
-    for (size_t i = 0; i < rguard__min(n_lost, LOSSES); i++) {
-        if (movers[i] == apply) {
+    for (uint64_t i = close_blocks.head; i < close_blocks.tail; i++) {
+        inspect(close_blocks.each[i % CLOSE_BLOCKS]);
+    }
+}
+
+/* Tells whether a write is known to have been lost during this thread's @apply. */
+static bool has_lost_during(uint64_t apply)
+{
+    for (uint64_t n = n_lost - rguard__min(n_lost, LOSSES); n < n_lost; n++) {
+        const struct loss *l = &losses[n % LOSSES];
+        const bool has_moved_it = apply != NO_APPLY && l->mover == apply;
+        const bool was_unchanged_before =
+            l->is_close && l->position < tail_before_apply && n >= lost_before_apply;
+        if (has_moved_it || was_unchanged_before) {
             return true;
         }
     }
@@ -191,6 +220,18 @@ static bool is_mover(uint64_t apply)
 }
 
 /* ---- the checks ------------------------------------------------------------------------------ */
+
+void rguard__hold_preview(void)
+{
+    if (RGUARD__LOAD(close_blocks.tail) == 0) {
+        return;
+    }
+    rguard__heap_lock(lock);
+    inspect_close_blocks();
+    lost_before_apply = n_lost;
+    tail_before_apply = held.tail;
+    rguard__heap_unlock(lock);
+}
 
 void rguard__hold_review(const struct rguard__heap_slot *noted, size_t n)
 {
@@ -206,8 +247,9 @@ void rguard__hold_review(const struct rguard__heap_slot *noted, size_t n)
     held.checked = rguard__min(held.checked, apply);
     first_of_apply = NO_APPLY;
     inspect_some();
-    /* A write to a block that was moved earlier may be older than this apply, or another thread's. */
-    has_lost_write = apply != NO_APPLY && is_mover(apply);
+    inspect_close_blocks();
+    has_lost_write = has_lost_during(apply);
+    tail_before_apply = 0;
     rguard__heap_unlock(lock);
 }
 
@@ -244,6 +286,29 @@ bool rguard__hold_evict(size_t bytes, struct rguard__heap_block *b, uintptr_t *f
     return false;
 }
 
+/* Has the block at @position searched around each apply, in place of older ones. */
+static void watch_closely(uint64_t position)
+{
+    size_t bytes = held.each[position % QUEUE].watched;
+    uint64_t first = close_blocks.tail;
+    for (; first > close_blocks.head && close_blocks.tail - first + 1 < CLOSE_BLOCKS; first--) {
+        const uint64_t older = close_blocks.each[(first - 1) % CLOSE_BLOCKS];
+        if (older < held.head || (bytes += held.each[older % QUEUE].watched) > CLOSE_BYTES) {
+            break;
+        }
+    }
+    for (; close_blocks.head < first; close_blocks.head++) {
+        const uint64_t dropped = close_blocks.each[close_blocks.head % CLOSE_BLOCKS];
+        inspect(dropped); /* The running apply may have written to it. */
+        if (dropped >= held.head) {
+            held.each[dropped % QUEUE].is_close = false;
+        }
+    }
+    held.each[position % QUEUE].is_close = true;
+    close_blocks.each[close_blocks.tail % CLOSE_BLOCKS] = position;
+    RGUARD__STORE(close_blocks.tail, close_blocks.tail + 1);
+}
+
 /* Unless a replica can give room, a move counts as a free. */
 void rguard__hold(struct rguard__heap_block *b, size_t moved_len)
 {
@@ -264,7 +329,11 @@ void rguard__hold(struct rguard__heap_block *b, size_t moved_len)
         first_of_apply = rguard__min(first_of_apply, held.tail);
     }
     held.each[held.tail++ % QUEUE] = (struct held_block){
-        b->start, checksum(b, watched), watched, is_in_apply ? first_of_apply : NO_APPLY, release};
+        b->start, checksum(b, watched), watched, is_in_apply ? first_of_apply : NO_APPLY, release,
+        false};
+    if (release == OUTGROWN && watched <= CLOSE_BYTES) {
+        watch_closely(held.tail - 1);
+    }
     held.bytes += b->len;
     rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = b->start});
 }

@@ -12,6 +12,8 @@ void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
 uint64_t rguard__heap_lost_writes(void);
 bool rguard__heap_has_lost_write(void);
 uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES]);
+/* Looks for writes to some held blocks when an apply begins, so that its review can tell which ones it has lost. */
+void rguard__hold_preview(void);
 /* Looks for writes to the padding of the @n blocks that an apply has @noted, and to some held blocks. */
 void rguard__hold_review(const struct rguard__heap_slot *noted, size_t n);
 /* Looks for writes to each held block that realloc() has moved, and calls @between after it. */

@@ -150,7 +150,7 @@ struct rguard__heap
     /* The heap of release 0.9 ends here. */
 
     /* Tells whether one of the lost_writes() is known to come from this thread's last begin() and end(): realloc()
-     * has moved the block between the two, and its old place was written to before the end. */
+     * has moved the block between the two, or both have searched its old place, and only the end has found the write. */
     bool (*has_lost_write)(void);
 };
 

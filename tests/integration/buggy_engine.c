@@ -386,11 +386,15 @@ static void strike_with_length(const char *bug)
     }
 }
 
+/* The block of write_to_moved() was last here. */
+static volatile char *before_move;
+
 /* Stores through a pointer that it has kept across realloc(), and adds 1000 to the counter if that is lost. */
 static void write_to_moved(size_t len)
 {
     volatile char *before = calloc(1, forty), *after = realloc((void *)before, len);
     before[1] = 1;
+    before_move = before;
     *count += after[1] == 1 ? 0 : 1000;
     free((void *)after);
 }
@@ -489,6 +493,7 @@ static int strike(const char *bug)
     IF("overrun_header", memset(header, 'x', forty + 3000))
     IF("moved", write_to_moved(3000))
     IF("moved_far", write_to_moved(9000))
+    IF("moved_earlier", before_move[2]++)
     IF("refuse", return -EIO)
     IF("terminate", ((volatile char *)xmalloc(forty, 0))[forty] = '\0')
 #undef IF

@@ -404,12 +404,22 @@ class Mitigations(Probe):
             self.passes(f"mitigate-finely={self.ROOM} begin at-site={old} realloc={new} "
                         f"store={old - 1} end lost=1 hits=0")
 
-    def test_a_lost_write_is_blamed_only_on_the_apply_that_has_moved_the_block(self):
+    def test_a_lost_write_is_blamed_on_the_apply_that_has_moved_the_block(self):
         moves = f"mitigate-finely={self.ROOM} begin at-site=40 realloc=4089"
         for found_by in "", "check-all", "churn-site=8200":
             self.passes(f"{moves} store=39 {found_by} end lost=1 own-loss=1 begin end own-loss=0")
         self.passes(f"{moves} end own-loss=0 store=39 begin at-site=40 realloc=4089 check-all end lost=1 own-loss=0")
         self.passes(f"mitigate-finely={self.HOLD} begin at-site=40 free store=39 end own-loss=0")
+
+    def test_a_lost_write_is_blamed_on_a_later_apply_that_has_made_it(self):
+        room = f"mitigate-finely={self.ROOM}"
+        for old in 40, 4088, 65528:
+            moved = f"{room} begin at-site={old} realloc=65529 end own-loss=0 begin end own-loss=0"
+            for found_by in "", "check-all", "churn-site=8200":
+                self.passes(f"{moved} begin store={old - 1} {found_by} end lost=1 own-loss=1 begin end own-loss=0")
+            self.passes(f"{moved} store=0 begin end lost=1 own-loss=0 begin store=9 end lost=2 own-loss=1")
+        # No apply searches a block of this size, so the write may be older than the one during which it is found.
+        self.passes(f"{room} begin at-site=200000 realloc={16 << 20} end store=0 begin check-all end lost=1 own-loss=0")
 
     def test_a_late_write_to_a_held_block_is_noticed_before_the_block_is_reused(self):
         """The queue of held blocks is bounded by their number, which small ones reach first, and by their bytes."""

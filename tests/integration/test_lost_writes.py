@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A command that the guarded heap knows to have lost a write is applied, but not acknowledged. In buggy_engine.c,
-"moved" stores through a pointer from before realloc(), and "moved_far" does so once the block outgrows its room."""
+"moved" stores through a pointer from before realloc(), and "moved_far" does so once the block outgrows its room.
+"moved_earlier" stores through the pointer of the last such command."""
 import socket
 
 from cluster import PATIENCE, free_port, release, until
@@ -32,7 +33,8 @@ class LostWrites(Buggy):
             count = self.count_after(port, "moved")
         for port in ports:
             self.assertEqual(self.submit(port, "moved_far"), [ELOST])
-            count += LOSS + 1
+            self.assertEqual(self.submit(port, "moved_earlier"), [ELOST])
+            count += LOSS + 2
             self.assertEqual(self.submit(port, "moved"), [0, count])
 
     def test_a_proposer_is_told_and_a_replay_of_the_log_gives_the_same_state(self):
