@@ -17,9 +17,10 @@ enum {
     RGUARD_FRAME_QUERY = 32,
     /* The reply to a query travels back on the same connection, as that to a probe does. */
     RGUARD_FRAME_ANSWER = 33,
-    /* This frame follows a HELLO if the address for clients is too long to fit into that. */
+    /* This frame follows a HELLO if the address for clients is too long to fit into that. It also
+     * carries the key for datagrams (handover.c). */
     RGUARD_FRAME_ANNOUNCE = 34,
-    /* This frame is a probe or its reply (probe.c), or is about the key for datagrams (handover.c). */
+    /* This frame is a probe or its reply (probe.c), or confirms the key for datagrams (handover.c). */
     RGUARD_FRAME_PROBE = 37,
 
     /* The remaining frames go to the replica. The table in replica/events.c gives the length of

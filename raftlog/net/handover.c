@@ -10,11 +10,12 @@
  * Without TLS, the sender draws the key, and sends it right after its HELLO. Only this user and root
  * can be at the other end (owner.h).
  *
- *     {RGUARD_PROBE_KEY u32, key}   ------------------------------->   from now on, demands a MAC
+ *     {0 u32, key}                  ------------------------------->   from now on, demands a MAC
  *     from now on, adds a MAC       <---   {RGUARD_PROBE_KEY_TAKEN u32}
  *
- * Both are probe frames, of which release 0.9 ignores the unknown kinds. So a peer of 0.9 gets its
- * datagrams without a MAC, and may send them so once another frame has followed its HELLO.
+ * The first is an ANNOUNCE frame with no address. Release 0.9 ignores it, and behind it still waits for
+ * a stranger's handshake. The second is a probe frame. So a peer of 0.9 gets its datagrams without a
+ * MAC, and may send them so once another frame has followed its HELLO.
  *
  * Invariant: a peer's descriptor stays open as long as the channel does, because a signal handler
  * on any thread may be using it. Only the socket that it refers to is replaced. */
@@ -39,10 +40,10 @@ static void export_key(struct handover_key *k, const struct connection *conn)
     k->valid = rguard__session_export(&conn->session, LABEL, k->key);
 }
 
-/* Tells whether @f is a probe frame of @kind, with at least @more bytes after that. */
-static bool is_of_kind(const struct rguard_frame *f, uint32_t kind, size_t more)
+/* Tells whether @f is a frame of @type that begins with @kind, and has at least @more bytes after that. */
+static bool is_of_kind(const struct rguard_frame *f, uint16_t type, uint32_t kind, size_t more)
 {
-    return f->type == RGUARD_FRAME_PROBE && f->len >= 4 + more && rguard__get32(f->body) == kind;
+    return f->type == type && f->len >= 4 + more && rguard__get32(f->body) == kind;
 }
 
 static bool make_mac(const struct handover_key *k, const uint8_t *head, uint64_t serial,
@@ -96,13 +97,13 @@ static bool connect_socket(struct peer *p, const union rguard_endpoint *to)
 static int offer_key(struct peer *p)
 {
     uint8_t body[4 + RGUARD_KEY_BYTES];
-    uint8_t *key = rguard__put32(body, RGUARD_PROBE_KEY);
+    uint8_t *key = rguard__put32(body, 0);
     if (getrandom(key, RGUARD_KEY_BYTES, 0) != (ssize_t)RGUARD_KEY_BYTES) {
         return -EIO;
     }
     p->to = (struct handover_key){.valid = true};
     memcpy(p->to.key, key, RGUARD_KEY_BYTES);
-    return rguard__connection_send_bytes(p->out, RGUARD_FRAME_PROBE, p->id, body, sizeof body);
+    return rguard__connection_send_bytes(p->out, RGUARD_FRAME_ANNOUNCE, p->id, body, sizeof body);
 }
 
 int rguard__transport_handover_to(struct peer *p)
@@ -121,7 +122,7 @@ int rguard__transport_handover_to(struct peer *p)
 
 bool rguard__transport_handover_confirmed(struct peer *p, const struct rguard_frame *f)
 {
-    if (p->to.is_shared || !is_of_kind(f, RGUARD_PROBE_KEY_TAKEN, 0)) {
+    if (p->to.is_shared || !is_of_kind(f, RGUARD_FRAME_PROBE, RGUARD_PROBE_KEY_TAKEN, 0)) {
         return false;
     }
     p->to.is_shared = true;
@@ -175,7 +176,7 @@ bool rguard__transport_handover_offered(struct peer *p, const struct rguard_fram
     }
     p->from.valid = true;
     /* A peer of 0.9 begins with another frame. */
-    if (!is_of_kind(f, RGUARD_PROBE_KEY, RGUARD_KEY_BYTES)) {
+    if (!is_of_kind(f, RGUARD_FRAME_ANNOUNCE, 0, RGUARD_KEY_BYTES)) {
         return false;
     }
     p->from.is_shared = true;

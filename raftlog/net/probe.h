@@ -12,8 +12,8 @@ struct transport;
 
 #define RGUARD_PROBE_BYTES 16u /* The body of a probe frame has at least this many bytes. */
 
-/* These further kinds of a probe frame carry and confirm the key for datagrams (handover.c). */
-enum { RGUARD_PROBE_KEY = 4, RGUARD_PROBE_KEY_TAKEN = 5 };
+/* This further kind of a probe frame confirms the key for datagrams (handover.c). */
+enum { RGUARD_PROBE_KEY_TAKEN = 5 };
 
 /* The body of a probe frame. */
 struct rguard_probe_msg

@@ -38,7 +38,9 @@ enum rguard_status_kind {
     /* The node lists the records of its history whose serials are above the index (history/reply.c). */
     RGUARD_STATUS_HISTORY = 6,
     /* The node calls rguard_replica_found(), and replies with the result. */
-    RGUARD_STATUS_FOUND = 7
+    RGUARD_STATUS_FOUND = 7,
+    /* A replaced member serves again (protocol/replaced.h), and replies with the result. */
+    RGUARD_STATUS_RESUME = 8
 };
 
 struct rguard_status_request

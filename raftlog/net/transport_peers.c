@@ -355,10 +355,10 @@ static void on_frame(struct connection *conn, const struct rguard_frame *f)
         rguard__connection_reject(conn, "second HELLO");
     } else if (f->to != cfg->id || f->from != p->id || f->nonce != p->nonce) {
         rguard__connection_reject(conn, "frame against its HELLO");
-    } else if (f->type == RGUARD_FRAME_ANNOUNCE) {
-        (void)take_announce(p, f);
-    } else if (rguard__transport_handover_offered(p, f)) {
+    } else if (f->type == RGUARD_FRAME_ANNOUNCE && take_announce(p, f)) {
         return;
+    } else if (rguard__transport_handover_offered(p, f) || f->type == RGUARD_FRAME_ANNOUNCE) {
+        return; /* An ANNOUNCE without an address is the key for datagrams, or is ignored. */
     } else if (f->type == RGUARD_FRAME_PROBE) {
         rguard__probe_on_request(conn, f);
     } else {
@@ -441,10 +441,6 @@ static void refuse_stranger(struct connection *conn, const struct rguard_frame *
     const struct rguard_channel_events *events = &conn->c->cfg.events;
     const uint64_t id = f->from;
     char why[96];
-    /* The key for datagrams comes between the HELLO and the frame that the owner waits for. */
-    if (f->type == RGUARD_FRAME_PROBE) {
-        return;
-    }
     if (events->stranger != NULL) {
         events->stranger(events->user, id);
     }

@@ -26,6 +26,8 @@
      ENGINE_ONLY)
 /* No recovery state forbids these actions, because a recovery needs them. */
 #define UPKEEP (STORE | BEGIN | FINISH | STEP)
+/* A replica whose cluster has been replaced may do only this. */
+#define REPLACED (ALL & ~(TALK | READ | SERVE | CAMPAIGN))
 
 /* In each row, @may is a set of enum rguard_action, and bit s of @next is set if the state s may
  * follow. */
@@ -96,8 +98,8 @@ static const struct { unsigned may, next; } engine_states[RGUARD_ENGINE_STATES] 
 
 bool rguard__tables_allow(const struct rguard_state *s, unsigned actions)
 {
-    const unsigned replica =
-        phases[s->phase].may & recovery_states[s->recovery].may & storage_states[s->storage];
+    const unsigned replica = phases[s->phase].may & recovery_states[s->recovery].may &
+                             storage_states[s->storage] & (s->replaced_by != 0 ? REPLACED : ALL);
     return ((replica | ENGINE_ONLY) & engine_states[s->engine].may & actions) == actions;
 }
 
@@ -137,6 +139,11 @@ bool rguard__is_repairing(const struct rguard_node *node)
            node->state.recovery == RGUARD_LADDER_RESYNCING;
 }
 
+bool rguard__is_replaced(const struct rguard_node *node)
+{
+    return node->state.replaced_by != 0;
+}
+
 const char *rguard_ladder_state_name(uint32_t state)
 {
     return state < RECOVERY_STATES ? recovery_states[state].name : "?";
@@ -165,6 +172,11 @@ void rguard__set_engine_state(struct rguard_node *node, enum rguard_engine_state
     RGUARD_ASSERT(to == node->state.engine ||
                   (engine_states[node->state.engine].next >> to & 1) != 0);
     node->state.engine = to;
+}
+
+void rguard__set_replaced_by(struct rguard_node *node, uint64_t cluster)
+{
+    node->state.replaced_by = cluster;
 }
 
 void rguard__set_storage_failed(struct rguard_node *node)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What a replica may do follows from four values: its phase, its recovery state, the state of its
  * storage, and that of its engine. Each has a table in state.c, and an action is allowed if all four
- * allow it.
+ * allow it. A replica whose cluster has been replaced may do less still.
  * Code asks rguard__may(), and names a state only to enter it, leave it or report it. */
 #ifndef RGUARD_RAFTLOG_UTIL_STATE_H
 #define RGUARD_RAFTLOG_UTIL_STATE_H
@@ -94,6 +94,8 @@ struct rguard_state
     uint32_t recovery;
     enum rguard_storage_state storage;
     enum rguard_engine_state engine;
+    /* The cluster with this id replaces the replica's (protocol/replaced.h); otherwise it is 0. */
+    uint64_t replaced_by;
 };
 
 /* Looks up the answer of rguard__may() (node.h) for the state @s. */
@@ -112,6 +114,8 @@ bool rguard__is_closing(const struct rguard_node *node);
 bool rguard__is_asking(const struct rguard_node *node);
 /* Returns true while the node repairs or re-syncs its directory, instead of running libraft. */
 bool rguard__is_repairing(const struct rguard_node *node);
+/* Returns true while the node serves nobody, because another cluster replaces its own. */
+bool rguard__is_replaced(const struct rguard_node *node);
 
 /* Returns true if the recovery state @to may follow @from (enum rguard_ladder_state). */
 bool rguard__recovery_state_allows(uint32_t from, uint32_t to);
@@ -123,6 +127,8 @@ void rguard__set_phase(struct rguard_node *node, enum rguard_phase to);
 void rguard__enter_recovery_state(struct rguard_node *node, uint32_t to);
 /* Moves the engine to the state @to, and asserts that the move is allowed. */
 void rguard__set_engine_state(struct rguard_node *node, enum rguard_engine_state to);
+/* Records that the @cluster with this id replaces the node's, or with 0 that none does. */
+void rguard__set_replaced_by(struct rguard_node *node, uint64_t cluster);
 /* Records that the storage has failed. It stays failed until the replica is started again. */
 void rguard__set_storage_failed(struct rguard_node *node);
 

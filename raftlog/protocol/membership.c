@@ -12,9 +12,13 @@
  * A query and its reply have the same little-endian format, which later releases may extend:
  *
  *     flags u32 (1 joins, 2 final, 4 moving), length of members u32,
- *     cluster, last_term, last_index, echo u64, members (rguard__conf_encode) */
+ *     cluster, last_term, last_index, echo u64, members (rguard__conf_encode)
+ *
+ * From 0.10 on, a query goes on with {callee u64} (callee.h). */
 #include "guard/support/testing.h"
+#include "raftlog/protocol/callee.h"
 #include "raftlog/protocol/protocol.h"
+#include "raftlog/protocol/replaced.h"
 #include "wal/disk/data_dir.h"
 
 #include <errno.h>
@@ -356,14 +360,34 @@ static void learn(struct rguard_peers *ps, const struct rguard_membership_msg *m
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
+/* Sends the query @msg to @address, for the node that @callee names. */
+static void ask(struct rguard_peers *ps, const struct rguard_membership_msg *msg,
+                const char *address, uint64_t callee)
+{
+    uint8_t bytes[RGUARD_QUERY_BYTES];
+    static_assert(HEAD_BYTES + RGUARD_MAX_CONF_BYTES + sizeof callee <= sizeof bytes);
+    const size_t len = rguard__membership_encode(msg, bytes);
+    if (len == 0 || len + sizeof callee > sizeof bytes) {
+        return; /* Only a log from another program can have that many members. */
+    }
+    rguard__put64(bytes + len, callee);
+    ps->node->net->query(ps->node->channel, address, bytes, len + sizeof callee);
+}
+
+/* Sends the query @msg to the member at @address, and to nobody else who may listen there. */
+static void ask_member(struct rguard_peers *ps, const struct rguard_membership_msg *msg,
+                       const char *address)
+{
+    ask(ps, msg, address, rguard__callee(ps, address));
+}
+
 static void ask_each(struct rguard_peers *ps, const struct raft_configuration *members,
-                     const uint8_t *bytes, size_t len)
+                     const struct rguard_membership_msg *msg)
 {
     for (unsigned i = 0; i < members->n; i++) {
         const struct raft_server *s = &members->servers[i];
         if (s->id != ps->node->opt.id) {
-            ps->node->net->query(ps->node->channel, rguard__moved(ps, s->id, s->address), bytes,
-                                 len);
+            ask_member(ps, msg, rguard__moved(ps, s->id, s->address));
         }
     }
 }
@@ -374,28 +398,26 @@ static void ask_around(struct rguard_peers *ps)
     const struct rguard_replica_options *o = &ps->node->opt;
     struct raft_server self = {o->id, (char *)(uintptr_t)o->address, RAFT_STANDBY};
     struct rguard_membership_msg msg = own_view(ps, ps->libraft->leader_heard_ms);
-    uint8_t bytes[RGUARD_QUERY_BYTES];
     if (ps->query.joining) {
         msg.joins = true;
         msg.members = (struct raft_configuration){&self, 1};
     }
-    size_t len = rguard__membership_encode(&msg, bytes);
     if (o->join != NULL) {
-        ps->node->net->query(ps->node->channel, o->join, bytes, len);
+        ask(ps, &msg, o->join, RGUARD_ANY_CALLEE);
     }
-    ask_each(ps, &ps->moves.list, bytes, len);
+    ask_each(ps, &ps->moves.list, &msg);
     /* The addresses in the options are tried too. A snapshot may have brought older ones, and an
      * empty directory has none. */
     const bool empty = rguard__newest_members(ps)->n == 0;
     for (size_t i = 0; i < o->n_peers; i++) {
         const char *known = rguard__address_of(ps, o->peers[i].id);
         if (o->peers[i].id != o->id && (empty || strcmp(known, o->peers[i].address) != 0)) {
-            ps->node->net->query(ps->node->channel, o->peers[i].address, bytes, len);
+            ask_member(ps, &msg, o->peers[i].address);
         }
     }
-    ask_each(ps, rguard__newest_members(ps), bytes, len);
+    ask_each(ps, rguard__newest_members(ps), &msg);
     if (rguard__newest_members(ps) != rguard__members(ps->raft)) {
-        ask_each(ps, rguard__members(ps->raft), bytes, len);
+        ask_each(ps, rguard__members(ps->raft), &msg);
     }
 }
 
@@ -404,12 +426,40 @@ static void ask_absent_members(struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
     const struct rguard_membership_msg msg = own_view(ps, ps->libraft->leader_heard_ms);
-    uint8_t bytes[RGUARD_QUERY_BYTES];
     for (unsigned i = 0; i < msg.members.n; i++) {
         const struct raft_server *s = &msg.members.servers[i];
         if (s->id != node->opt.id && rguard__nonce_of(node, s->id) == 0) {
-            node->net->query(node->channel, s->address, bytes,
-                             rguard__membership_encode(&msg, bytes));
+            ask_member(ps, &msg, s->address);
+        }
+    }
+}
+
+/* Tells whether somebody runs in the place of member @id, and does not take part. */
+static bool is_in_doubt(const struct rguard_peers *ps, uint64_t id)
+{
+    const struct rguard_node *node = ps->node;
+    if (rguard__nonce_of(node, id) != 0) {
+        return rguard__peer_status(ps, id) == RGUARD_PEER_REFUSED;
+    }
+    return (node->net->accepts != NULL && node->net->accepts(node->channel, id)) ||
+           (node->net->has_host != NULL && node->net->has_host(node->channel, id));
+}
+
+/* Queries the members that are in doubt. So a successor (replaced.h) is found before the next election, and a
+ * member that calls an old address (callee.h) learns the new one. */
+static void ask_members_in_doubt(struct rguard_peers *ps)
+{
+    const struct rguard_node *node = ps->node;
+    const struct raft_configuration *members = rguard__newest_members(ps);
+    for (unsigned i = 0; i < members->n && node->member.cluster != 0; i++) {
+        const uint64_t id = members->servers[i].id;
+        struct rguard_peer_state *c = rguard__peer_find(ps, id);
+        if (c != NULL && is_in_doubt(ps, id) &&
+            !rguard__timeout_runs(&c->asked_who, rguard__now(node))) {
+            const struct rguard_membership_msg msg = own_view(ps, ps->libraft->leader_heard_ms);
+            rguard__timeout_start(&c->asked_who, rguard__now(node),
+                                  (uint64_t)WAIT_TIMEOUTS * node->opt.election_ms);
+            ask_member(ps, &msg, rguard__address_of(ps, id));
         }
     }
 }
@@ -445,7 +495,12 @@ void rguard__membership_query_tick(struct rguard_peers *ps)
     e->pause_ms -= e->pause_ms < o->heartbeat_ms ? e->pause_ms : o->heartbeat_ms;
     e->removed = e->removed && !heard;
     bool lost = e->quiet_ms >= (uint64_t)WAIT_TIMEOUTS * o->election_ms && has_cluster_to_ask(ps);
-    if (e->pause_ms > 0 || !rguard__may(ps->node, RGUARD_MAY_GREET)) {
+    /* A replaced member takes no reply. */
+    if (!rguard__may(ps->node, RGUARD_MAY_GREET) || rguard__is_replaced(ps->node)) {
+        return;
+    }
+    ask_members_in_doubt(ps);
+    if (e->pause_ms > 0) {
         return;
     }
     if (!(lost || rguard__is_moving(ps) || e->joining)) {
@@ -477,6 +532,12 @@ void rguard__members_recalled(struct rguard_peers *ps)
 }
 
 /* ---- being asked ----------------------------------------------------------------------------- */
+
+bool rguard__query_means_us(const struct rguard_peers *ps, const uint8_t *bytes, size_t len)
+{
+    const size_t at = len >= HEAD_BYTES ? HEAD_BYTES + (size_t)rguard__get32(bytes + 4) : len;
+    return len < at + sizeof(uint64_t) || rguard__is_callee(ps, rguard__get64(bytes + at));
+}
 
 /* Learns the members from a query, if its sender has this cluster's id. */
 static void learn_from_query(struct rguard_peers *ps, const struct rguard_membership_msg *msg)
@@ -561,6 +622,7 @@ bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
     const uint64_t cluster =
         ps->node->member.cluster != 0 ? ps->node->member.cluster : e->newest.cluster;
     if (cluster != 0 && msg->cluster != cluster) {
+        rguard__replaced_on_reply(ps, from, msg);
         rguard__say_once(ps->node, &e->said_foreign, 1, RGUARD_LOG_ERROR,
                          "node %" PRIu64 " answers for another cluster, %016" PRIx64
                          ", not %016" PRIx64,

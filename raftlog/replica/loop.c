@@ -183,6 +183,9 @@ static bool could_serve_diverged(const rguard_replica *rep)
 /* Makes one pass over the pending work of every module. */
 static void process_once(rguard_replica *rep)
 {
+    if (rguard__is_replaced(&rep->node)) {
+        rguard__step_down(&rep->libraft);
+    }
     if (could_serve_diverged(rep)) {
         rguard__hand_over(rep, RGUARD_HANDOVER_DIVERGED, 0);
     }

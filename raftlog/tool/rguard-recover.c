@@ -4,6 +4,8 @@
  * addresses when all of them have changed.
  *
  * Invariant: no entry is written unless both --new-cluster and --accept-data-loss are given. */
+#include "raftlog/protocol/protocol.h"
+#include "raftlog/protocol/replaced.h"
 #include "raftlog/storage/storage.h"
 
 #include <raftguard/backup.h>
@@ -33,9 +35,9 @@ static const char usage[] =
     "  DIR                 the directory of a member; it is not running\n"
     "  --new-cluster       makes a new cluster, with a new id and a higher term, of this member "
     "alone. Members of\n"
-    "                      the old one are refused, but a majority of them would go on as the old "
-    "cluster:\n"
-    "                      never start them on their directories again\n"
+    "                      the old one stop serving when they reach it at a member's address. For "
+    "a\n"
+    "                      trial on a copy, add --addresses\n"
     "  --accept-data-loss  writes that only the others had are lost, and writes that were never\n"
     "                      acknowledged may appear; without it --new-cluster says so and does "
     "nothing\n"
@@ -145,6 +147,20 @@ static int take_address(const struct args *a, struct rguard_survivor *s)
     return -1;
 }
 
+/* Returns the id of the member's cluster, or 0. If the metadata is lost, a snapshot or the log may still have it. */
+static uint64_t old_cluster(const struct rguard_survivor *s)
+{
+    static struct rguard_node node; /* These two are too large for the stack. */
+    static struct rguard_peers peers = {.node = &node};
+    bool has_none;
+    if (s->member.cluster != 0) {
+        return s->member.cluster;
+    }
+    node.wal = s->wal;
+    return s->snapshot_cluster != 0 ? s->snapshot_cluster
+                                    : rguard__cluster_id_in_log(&peers, &has_none);
+}
+
 /* Makes a new cluster of this member alone, if the user has accepted the loss. Returns the exit
  * code. */
 static int bootstrap(const struct args *a, struct rguard_survivor *s)
@@ -166,14 +182,15 @@ static int bootstrap(const struct args *a, struct rguard_survivor *s)
     if (getrandom(&id, sizeof id, 0) != (ssize_t)sizeof id) {
         return complain("random numbers", strerror(errno), CODE_FAILED);
     }
-    int rv = rguard__survivor_new_cluster(s, id | 1);
+    int rv = rguard__survivor_new_cluster(s, rguard__successor_id(old_cluster(s), id));
     if (rv != 0) {
         return complain(a->dir, rguard_strerror(rv), CODE_FAILED);
     }
-    (void)printf("now cluster %016" PRIx64
-                 ", of this node alone. Start it; then let the others join, each with "
-                 "an empty directory. Never start the others on their old ones\n",
-                 s->member.cluster);
+    (void)printf(
+        "now cluster %016" PRIx64
+        ", of this node alone. Start it; then let the others join, each with "
+        "an empty directory. On their old ones, the others serve until they reach this node\n",
+        s->member.cluster);
     return CODE_DONE;
 }
 

@@ -3,6 +3,8 @@
  * other, so that both verdicts are seen. What counts is whether libraft gets the peer's messages.
  * Where a rule can be switched off, the same two nodes come to the opposite verdict without it. */
 
+#include "raftlog/protocol/callee.h"
+#include "raftlog/protocol/replaced.h"
 #include "shell.h"
 #include "unit.h"
 
@@ -135,6 +137,8 @@ static void reboot(struct node *n, struct node *other)
     rep->peers.n_states = 0;
     rep->peers.handshakes_sent = rep->peers.changed_in = 0;
     rep->peers.identity = (struct rguard_identity){0};
+    rguard__set_replaced_by(&rep->node, 0);
+    (void)rguard__markers_load(&rep->node); /* Some tests have replaced the directory. */
     rguard__identity_open(&rep->peers);
     n->boot += 2;
     other->s.net.peers[0].nonce = n->boot;
@@ -715,6 +719,188 @@ TEST_WITH(test_a_refusal_ends_with_the_id, setup, teardown)
     assert_true(both_listen(p));
 }
 
+/* ---- whom a caller means --------------------------------------------------------------------- */
+
+/* Tells whether node 1 answers a membership query for @callee. */
+static bool answers_query(struct node *n, uint64_t callee)
+{
+    static uint8_t query[RGUARD_QUERY_BYTES], answer[RGUARD_QUERY_BYTES];
+    const size_t len =
+        rguard__membership_encode(&(struct rguard_membership_msg){.cluster = OURS}, query);
+    rguard__put64(query + len, callee);
+    return rguard__events(&n->s.rep).query(&n->s.rep, 2, query, len + 8, answer) > 0;
+}
+
+/* Node 1 runs at one of three addresses and is listed at one, and node 2 dials one. */
+TEST_WITH(test_drawn_callers_are_heard_only_by_the_node_that_they_mean, setup, teardown)
+{
+    static char names[][8] = {"a-1:71", "b-1:71", "nat:71"};
+    struct pair *p = *state;
+    struct rguard_peers *a = &p->a.s.rep.peers, *b = &p->b.s.rep.peers;
+    uint64_t rng = 1;
+    write_both(p, 9);
+    rguard__cluster_id_adopt(a, OURS);
+    rguard__cluster_id_adopt(b, OURS);
+    meet(p);
+    for (unsigned round = 0; round < 2000; round++) {
+        const char *own = a->node->opt.address = names[rguard__splitmix64(&rng) % 3];
+        const char *listed = p->a.s.servers[0].address = names[rguard__splitmix64(&rng) % 3];
+        const char *dialled = p->b.s.servers[0].address = names[rguard__splitmix64(&rng) % 3];
+        if (rguard__splitmix64(&rng) % 2 == 0) {
+            a->first = (struct rguard_first_members){.index = 1 + rguard__splitmix64(&rng) % 2,
+                                                     .addresses = 5};
+            b->first = (struct rguard_first_members){.index = 1,
+                                                     .addresses = 5 + rguard__splitmix64(&rng) % 2};
+            meet(p);
+        } else {
+            /* The connections stay, as those of multi-Raft hosts do. Only a refusal is reviewed on its own. */
+            tick(p);
+            rguard__peers_reevaluate(a);
+        }
+        const bool is_nat = a->first.index == 1 && a->first.addresses != b->first.addresses;
+        const bool is_meant = dialled == own || dialled == listed || is_nat;
+        assert_int_equal(listens(&p->a), is_meant);
+        assert_int_equal(rguard__may_send_to(a, 2), is_meant);
+        assert_int_equal(answers_query(&p->a, rguard__callee(b, dialled)), is_meant);
+        assert_true(answers_query(&p->a, RGUARD_ANY_CALLEE));
+    }
+}
+
+TEST_WITH(test_a_member_that_learns_of_its_move_hears_its_callers, setup, teardown)
+{
+    struct pair *p = *state;
+    write_both(p, 9);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, OURS);
+    strcpy(p->b.s.addresses[0], "new:7101");
+    switch_off("callee");
+    meet(p);
+    assert_true(listens(&p->a));
+    switch_on();
+    meet(p);
+    assert_false(listens(&p->a));
+    strcpy(p->a.s.addresses[0], "new:7101");
+    tick(p);
+    assert_true(both_listen(p));
+    assert_int_equal(complaints(&p->a), 1);
+}
+
+/* ---- a successor ----------------------------------------------------------------------------- */
+
+TEST(test_an_id_names_the_clusters_that_it_replaces_and_no_other)
+{
+    uint64_t rng = 2, ids[17];
+    /* Ids are stored, so this value never changes. */
+    assert_int_equal(rguard__successor_id(OURS, 7), 0x75412e4cd);
+    for (unsigned round = 0; round < 200; round++) {
+        ids[0] = rguard__successor_id(0, rguard__splitmix64(&rng));
+        for (size_t i = 1; i < 17; i++) {
+            ids[i] = rguard__successor_id(ids[i - 1], rguard__splitmix64(&rng));
+        }
+        for (size_t i = 0; i < 17; i++) {
+            assert_true((ids[i] & 1) != 0);
+            assert_false(rguard__replaces(ids[i], 0) || rguard__replaces(0, ids[i]));
+            assert_false(rguard__replaces(rguard__splitmix64(&rng) | 1, ids[i]));
+            for (size_t k = 0; k < 17; k++) {
+                assert_int_equal(rguard__replaces(ids[i], ids[k]), i > k);
+            }
+        }
+        assert_false(rguard__replaces(rguard__successor_id(ids[0], 1), ids[1]));
+    }
+}
+
+/* Gives @n the reply of the only member of @cluster, which is configured at @address. */
+static void hear_reply(struct node *n, uint64_t cluster, char *address)
+{
+    static uint8_t reply[RGUARD_QUERY_BYTES];
+    const struct rguard_membership_msg msg = {
+        .cluster = cluster, .members = {&(struct raft_server){7, address, RAFT_VOTER}, 1}};
+    rguard__events(&n->s.rep).answer(&n->s.rep, 7, reply, rguard__membership_encode(&msg, reply));
+}
+
+TEST_WITH(test_a_successor_stops_both_members, setup, teardown)
+{
+    struct pair *p = *state;
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, OURS);
+    meet(p);
+    switch_off("replaced");
+    hear_reply(&p->a, rguard__successor_id(OURS, 1), p->a.s.addresses[1]);
+    exchange(p);
+    assert_true(both_listen(p));
+    switch_on();
+    hear_reply(&p->a, rguard__successor_id(OURS, 1), p->a.s.addresses[1]);
+    exchange(p);
+    assert_true(neither_listens(p));
+}
+
+static int open_on_full_disk(struct rguard_disk *, const char *, int, struct rguard_file **)
+{
+    return -ENOSPC;
+}
+
+/* A member should be replaced @by this cluster, have @stored that one, and be @ignoring this one. */
+struct expected
+{
+    uint64_t by, stored, ignoring;
+};
+
+static void expect_meeting(struct expected *e, uint64_t successor)
+{
+    e->by = e->by == 0 && successor != e->ignoring ? successor : e->by;
+}
+
+/* A lone member meets clusters, is resumed and is killed, while its disk is full at times. */
+TEST_WITH(test_drawn_meetings_stop_a_member_until_it_is_resumed, setup, teardown)
+{
+    struct pair *p = *state;
+    struct node *n = &p->a;
+    rguard_replica *rep = &n->s.rep;
+    const uint64_t first = rguard__successor_id(OURS, 1);
+    const uint64_t clusters[] = {first, rguard__successor_id(first, 2),
+                                 rguard__successor_id(OURS, 3), THEIRS};
+    char elsewhere[] = "trial:7101", said[256];
+    char *addresses[] = {n->s.addresses[1], n->s.addresses[0], elsewhere};
+    const struct rguard_disk_ops *real = rep->node.disk->ops;
+    struct rguard_disk_ops full = *real;
+    struct expected e = {};
+    uint64_t rng = 3;
+    full.open = open_on_full_disk;
+    rep->node.opt.dir = n->dir;
+    rguard__cluster_id_adopt(&rep->peers, OURS);
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, OURS);
+    for (unsigned step = 0; step < 400; step++) {
+        const uint64_t what = rguard__splitmix64(&rng) % 4, who = rguard__splitmix64(&rng) % 4,
+                       where = rguard__splitmix64(&rng) % 3;
+        const bool is_full = rguard__splitmix64(&rng) % 4 == 0;
+        rep->node.disk->ops = is_full ? &full : real;
+        if (what == 0) {
+            const bool resumes = e.by != 0 && !is_full;
+            assert_int_equal(rguard__replaced_resume(&rep->peers, said, sizeof said) == 0,
+                             e.by == 0 || resumes);
+            e = resumes ? (struct expected){.ignoring = e.by} : e;
+        } else if (what == 1) {
+            rep->node.disk->ops = real;
+            reboot(n, &p->b);
+            rep->node.disk->ops = is_full ? &full : real;
+            e.by = e.stored;
+        } else {
+            hear_reply(n, clusters[who], addresses[where]);
+            expect_meeting(&e, who < 3 && where == 0 ? clusters[who] : 0);
+        }
+        rguard__handshake_tick(&rep->peers);
+        e.stored = is_full ? e.stored : e.by;
+        rep->node.disk->ops = real;
+        fake_channel_drain(&n->s.net, 0);
+        shell_meet(&n->s, 2, p->b.boot);
+        assert_int_equal(rep->node.state.replaced_by, e.by);
+        assert_int_equal(listens(n), e.by == 0);
+        assert_int_equal(rguard__may_campaign(rep), e.by == 0);
+        assert_int_equal(rguard__may(&rep->node, RGUARD_MAY_READ), e.by == 0);
+        assert_int_equal(rguard__may_lead_requests(rep) == RGUARD_ESTATE, e.by != 0);
+    }
+}
+
 /* ---- releases -------------------------------------------------------------------------------- */
 
 enum { WORDS = HANDSHAKE / 8, VERSIONS_AT = 8, RELEASE_AT = VERSIONS_AT + 5 };
@@ -786,7 +972,7 @@ TEST_WITH(test_a_handshake_is_that_of_0_9_with_all_its_bits_and_a_release, setup
     p->b.s.raft.commit_index = 7;
     rguard__handshake_send(&rep->peers, 1, true);
     const struct fake_frame *sent = &p->b.s.net.frames[0];
-    assert_int_equal(sent->len, HANDSHAKE);
+    assert_int_equal(sent->len, HANDSHAKE + 8); /* The callee follows. */
     assert_int_equal(sent->body[RELEASE_AT], RGUARD_THIS_RELEASE);
     sent->body[RELEASE_AT] = 0;
     for (size_t at = 0; at < HANDSHAKE; at += 8) {

@@ -141,8 +141,12 @@
 /* "contradicted-<number>" says which result only members of other builds have contradicted
  * (raftlog/replica/recovery/other_build.c). */
 #define RGUARD_MARKER_CONTRADICTED "contradicted"
+/* "replaced-<id>" names the cluster that replaces this member's, and "resumed-<id>" one that an operator has told it
+ * to ignore (raftlog/protocol/replaced.h). */
+#define RGUARD_MARKER_REPLACED "replaced"
+#define RGUARD_MARKER_RESUMED  "resumed"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 23u
+#define RGUARD_MARKERS 25u
 
 /* ---- temporary files ---- */
 

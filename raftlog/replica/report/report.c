@@ -20,6 +20,9 @@ const char *rguard__no_state_word(const rguard_replica *rep)
 const char *rguard__state_word(const rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
+    if (rguard__is_replaced(node) && !rguard__is_closing(node)) {
+        return "replaced";
+    }
     if (!rguard__is_trusted(node)) {
         return rguard_ladder_state_name(node->state.recovery);
     }

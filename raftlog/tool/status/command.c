@@ -67,6 +67,7 @@ static const char member_help[] =
     "  move ID HOST:PORT     changes a peer address\n"
     "  lead ID               hands leadership to a voter\n"
     "  snapshot [ID]         has that member take a snapshot now, or each in turn\n"
+    "  resume                lets replaced members serve again, after a trial of rguard-recover\n"
     "\n" SHARED_OPTIONS
     "  --timeout SECONDS     how long to keep trying; default 30\n"
     "  -h, --help, --version\n"
@@ -234,6 +235,10 @@ static int member_subcommand(struct st_options *o, char **words, unsigned n)
     if (strcasecmp(words[0], "found") == 0) {
         o->founds = true;
         return n == 1 ? operate(o, st_found)
+                      : st_complain(o, ST_EXIT_USAGE, words[1], "unexpected argument");
+    }
+    if (strcasecmp(words[0], "resume") == 0) {
+        return n == 1 ? operate(o, st_resume)
                       : st_complain(o, ST_EXIT_USAGE, words[1], "unexpected argument");
     }
     if (strcasecmp(words[0], "snapshot") == 0) {

@@ -11,7 +11,7 @@
  *     history.c    merges and prints the members' histories
  *     collect.c    gathers what a report of a fault needs
  *     operation.c  repeats the steps of the other two commands, and sends their requests
- *     member.c     has the leader change the members, and waits for the outcome
+ *     member.c     has the leader change the members, and waits for the outcome; resumes replaced ones
  *     found.c      founds a new cluster, and waits for its leader
  *     change.c     parses a change, and recognises its result
  *     snapshot.c   has one member after the other take a snapshot
@@ -305,7 +305,7 @@ int st_request(struct st_operation *op, const struct st_reply *to,
 /* ---- member.c, snapshot.c, reject.c, command.c ----------------------------------------------- */
 
 /* These are the steps of the commands. */
-st_step st_found, st_list, st_change, st_snapshot, st_reject;
+st_step st_found, st_list, st_change, st_resume, st_snapshot, st_reject;
 
 /* These are the three commands. Each returns its exit code. @prefix is "rguard-", or "rguard-kv " for
  * the subcommands of that program. */
