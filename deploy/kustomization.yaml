@@ -17,7 +17,6 @@ patches:
         value:
           - --id=$(ID)
           - --dir=/data/node
-          - --founding=$(FOUNDING)
           - --peers=1=raftguard-1.raftguard:7101,2=raftguard-2.raftguard:7101,3=raftguard-3.raftguard:7101
           # [::] takes IPv4 and IPv6. A kernel without IPv6 needs 0.0.0.0 in all three places.
           - --bind=[::]:7101
@@ -30,7 +29,6 @@ patches:
   - target: {kind: StatefulSet}
     patch: |
       - {op: replace, path: /spec/template/spec/containers/0/name, value: raftguard}
-      - {op: replace, path: /spec/template/spec/containers/0/envFrom/1/configMapRef/name, value: raftguard-first-start}
       - {op: replace, path: /spec/template/spec/volumes/0/secret/secretName, value: raftguard}
   - target: {name: rguard-kv}
     patch: |

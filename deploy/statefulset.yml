@@ -2,15 +2,8 @@
 # Three nodes of rguard-kv, for Kubernetes 1.30 or newer (docs/operate/containers.md).
 # kustomization.yaml adapts it to any other program of rguard_main(), which lacks the three marked flags.
 # No Kubernetes has run this file. A test runs its command and its probes in Linux namespaces.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: rguard-kv
-data:
-  # A node that has lost its volume must not found a second cluster. The ConfigMap
-  # rguard-kv-first-start overrides this for as long as it exists.
-  FOUNDING: never
----
+# The pods of a new cluster wait until it is founded, once:
+#     kubectl exec rguard-kv-1 -- /rguard-kv member --key-file /secret/cluster.key rguard-kv-1.rguard-kv:7101 found
 apiVersion: v1
 kind: Service
 metadata:
@@ -83,9 +76,6 @@ spec:
       containers:
         - name: rguard-kv
           image: rguard-kv
-          envFrom:
-            - configMapRef: {name: rguard-kv}
-            - configMapRef: {name: rguard-kv-first-start, optional: true}
           env:
             - name: ID
               valueFrom:
@@ -97,7 +87,6 @@ spec:
             - --id=$(ID)
             # The top of a volume may hold lost+found, and a data directory holds nothing foreign.
             - --dir=/data/node
-            - --founding=$(FOUNDING)
             - --peers=1=rguard-kv-1.rguard-kv:7101,2=rguard-kv-2.rguard-kv:7101,3=rguard-kv-3.rguard-kv:7101
             # [::] takes IPv4 and IPv6. A kernel without IPv6 needs 0.0.0.0 in all three places.
             - --bind=[::]:7101

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Three nodes append their ids to a list, whoever leads. raftguard-heap guards it.
  *
- *     cc -g leaders.c $(pkg-config --cflags --libs raftguard raftguard-heap) -o leaders */
+ *     cc -g leaders.c $(pkg-config --cflags --libs raftguard raftguard-heap) -o leaders
+ *
+ * Found their cluster once: rguard-member 127.0.0.1:7101 found */
 #include <err.h>
 #include <errno.h>
 #include <raftguard/service.h>

@@ -20,6 +20,7 @@ static const char usage[] =
     "                no GROUP N LEADER        nothing was done; LEADER 0: none is known\n"
     "                lost GROUP N             it may have been done\n"
     "  info          info GROUPS RESTING LED SYNCS\n\n"
+    "New nodes wait until they are founded, once: rguard-member ADDRESS found\n"
     "SHARDS_SNAPSHOT_EVERY sets the entries between two snapshots of a group,\n"
     "and SHARDS_ELECTION_MS the election timeout.\n";
 

@@ -68,6 +68,7 @@ $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_forked_snapshot $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so
 
+$(B)/tests/integration/test_found: | $(B)/bin/shards
 $(B)/tests/integration/test_other_users: | $(B)/bin/shards $(B)/bin/troubled-program
 $(B)/tests/integration/test_private_files: | $(B)/bin/table-node $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
 

@@ -195,6 +195,7 @@ def try_pages(shell="sh", machines=False, pages=tuple(page for page in PAGES if 
             yield from (f"{page}: {finding}" for finding in try_page(page, shell, Path(folder), held))
 
 
+os.environ.pop("RGUARD_FOUNDING", None)  # A reader has none, so each page must found its own clusters.
 signal.signal(signal.SIGTERM, signal.default_int_handler)  # no node outlives us
 match sys.argv[1:]:
     case ["names"]:

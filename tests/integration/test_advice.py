@@ -109,15 +109,13 @@ class Remedies(StatusTest):
 
 class Members(StatusTest):
     def test_the_remedy_founds_a_cluster_whose_nodes_all_wait(self) -> None:
-        nodes = self.start("--founding never")
-        until(lambda: "once with --founding all-empty." in str(status(nodes[0].address)))
-        for node in nodes:
-            node.kill()
+        nodes = [Troubled(self, id) for id in (1, 2, 3)]
         for node in nodes[:2]:
-            node.start(NO_WATCHDOG + "--founding all-empty", peers(nodes))
+            node.start(NO_WATCHDOG, peers(nodes), RGUARD_FOUNDING="auto")
         self.assertIn("--history", self.named("down", nodes[2], nodes[0].address)["remedy"])
         self.assertEqual([m["state"] for m in self.seen["members"].values()], ["asking", "asking", "down"])
-        nodes[2].start(NO_WATCHDOG + "--founding all-empty", peers(nodes))
+        nodes[2].start(NO_WATCHDOG, peers(nodes), RGUARD_FOUNDING="auto")
+        self.shell(self.named("asking", nodes[0], nodes[0].address)["remedy"].splitlines()[-1], 0, "found: done")
         self.healthy(nodes)
 
     def test_a_voter_that_has_never_started_counts_for_nothing(self) -> None:

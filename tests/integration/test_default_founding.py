@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Unless a program asks for a majority, it founds a cluster only with all first members."""
+"""Unless a program asks for a majority, all-empty founds a cluster only with all first members."""
 import contextlib
 import re
 import shutil
@@ -115,8 +115,8 @@ class Flag(ClusterTest):
         until(lambda: all(node.get("/metrics") for node in nodes[:2]), "both to start")
         return nodes
 
-    def test_auto_waits_for_every_first_member(self):
-        *two, third = nodes = self.two_of_three("auto")
+    def test_all_empty_waits_for_every_first_member(self):
+        *two, third = nodes = self.two_of_three("all-empty")
         stays(lambda: not any(node.leads() for node in two), "no leader", 3)
         third.start(two[0].flags, peers(nodes))
         until(lambda: third.send("?") == "0", "a cluster")

@@ -4,13 +4,12 @@ faults in its engines."""
 import contextlib
 import functools
 import random
-import re
 import shutil
 import signal
 import socket
 from pathlib import Path
 
-from cluster import TREE, ClusterTest, KvCluster, KvNode, in_threads, peers, run, until
+from cluster import ClusterTest, KvCluster, KvNode, in_threads, peers, run, until
 from linear import History
 from resp import TypedClient
 
@@ -151,10 +150,6 @@ class Founding(ClusterTest):
         until(lambda: all(node.info()["standing"] == "asking" for node in cluster.up()))
         cluster.stays_leaderless()
         cluster.found().write()
-
-    def test_the_unit_founds_a_cluster_only_if_all_peers_are_empty(self):
-        unit = (TREE / "deploy/rguard-kv@.service").read_text()
-        self.assertEqual(re.findall(r"^ExecStart=.*--founding (\S+)", unit, re.M), ["all-empty"])
 
 
 def violations(node):

@@ -30,6 +30,7 @@ needs("unshare", "nsenter", "setpriv", "ip", "ldd")
 TEXT = Path(TREE, "deploy/statefulset.yml").read_text()
 OBJECTS = list(yaml.safe_load_all(TEXT))
 OWN_FLAGS = re.findall(r"- (\S+) # own flag", TEXT)
+FOUND, = re.findall(r"kubectl exec rguard-kv-1 -- (.*)", TEXT)
 SET, = [o["spec"] for o in OBJECTS if o["kind"] == "StatefulSet"]
 POD = SET["template"]["spec"]
 CONTAINER, = POD["containers"]
@@ -82,13 +83,9 @@ class Pod(Node):
         os.chown(f"data{self.id}", 0, POD["securityContext"]["fsGroup"])
         os.chmod(f"data{self.id}", 0o2775)
 
-    def start(self, without: Sequence[str] = (), **config_maps: dict[str, str]) -> None:
-        maps = {o["metadata"]["name"]: o["data"] for o in OBJECTS if o["kind"] == "ConfigMap"} | config_maps
+    def start(self, without: Sequence[str] = ()) -> None:
         fields = {"metadata.labels['apps.kubernetes.io/pod-index']": str(self.id), "metadata.namespace": NAMESPACE}
-        env = {}
-        for ref in (source["configMapRef"] for source in CONTAINER["envFrom"]):
-            env |= maps.get(ref["name"], {}) if ref.get("optional") else maps[ref["name"]]
-        env |= {e["name"]: fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in CONTAINER["env"]}
+        env = {e["name"]: fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in CONTAINER["env"]}
         args = [re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], arg)
                 for arg in CONTAINER["args"] if arg not in without]
         user, group = RECIPE["USER"].split(":")
@@ -98,11 +95,15 @@ class Pod(Node):
                   f"mount --bind -o ro secret image{MOUNTS['secret']}; "
                   f'exec setpriv --no-new-privs unshare --root image --setuid {user} --setgid {group} "$@"')
         self.spawn([*self.enter.split(), "unshare", "--mount", "--pid", "--fork", "sh", "-ec", script, "sh",
-                    *json.loads(RECIPE["ENTRYPOINT"]), *args, "--election=400", "--heartbeat=40"])
+                    *json.loads(RECIPE["ENTRYPOINT"]), *args, "--election=400", "--heartbeat=40"],
+                   {"RGUARD_FOUNDING": "auto"})
         until(lambda: self.probe("startupProbe") == "ok")
 
+    def main_pid(self):
+        return int(self.proc(f"task/{self.process.pid}/children").read_text())
+
     def delete(self, how=signal.SIGTERM):
-        os.kill(int(self.proc(f"task/{self.process.pid}/children").read_text()), how)
+        os.kill(self.main_pid(), how)
         return self.process.wait(PATIENCE)
 
     def get(self, kind, path=None):
@@ -185,11 +186,12 @@ class StatefulSet(ClusterTest):
         self.prepare(PROGRAM, "tls.pem", "tls.key", "users")
         pods = [Pod(self, id) for id in IDS]
         for pod in pods:
-            pod.start(**{"rguard-kv-first-start": {"FOUNDING": "auto"}})
+            pod.start()
             if pod is pods[0]:
                 self.assertEqual((pod.probe("livenessProbe"), pod.probe("readinessProbe")), ("ok", "asking"))
                 self.assertEqual(SET["podManagementPolicy"], "Parallel", "or else the second pod would never start")
                 self.assertEqual(SET["updateStrategy"]["type"], "OnDelete", "a rollout would ignore an unready pod")
+        must(f"nsenter --net --mount --pid --root --target {pods[0].main_pid()} {FOUND}")
         ready()
         leader_says("SET a 1", "+OK")
         # With TLS and peers, a node has every metric that an alert names, but for certificates, heap and service.
@@ -205,7 +207,6 @@ class StatefulSet(ClusterTest):
             if pod is pods[0]:
                 pod.new_volume()
             pod.start()
-            self.assertIn("--founding=never", pod.proc("cmdline").read_text())
             ready()
         self.assertIn("\nkeys:1\r", pods[0].ask("INFO"))
         leader_says("GET a", "1")
@@ -236,7 +237,9 @@ class StatefulSet(ClusterTest):
         self.prepare(BIN / "example-tally")
         pods = [Pod(self, id) for id in IDS]
         for pod in pods:
-            pod.start(OWN_FLAGS, **{"rguard-kv-first-start": {"FOUNDING": "auto"}})
+            pod.start(OWN_FLAGS)
+        # As through kubectl port-forward, the tool reaches only one pod, and not by its name.
+        must(f"{pods[0].enter} {BIN}/rguard-member --key-file cluster.copy 127.0.0.1:7101 found")
         for count, pod in enumerate(pods, 1):
             until(lambda: pod.probe("readinessProbe") == "ok")
             with create_connection((pod.host, 7201), PATIENCE) as client, client.makefile() as replies:

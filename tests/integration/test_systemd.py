@@ -87,7 +87,7 @@ class Unit(ClusterTest):
     def shows(self, name: str) -> str:
         return self.systemctl("show", "--value", "--property", name, UNIT)
 
-    def start(self, way: str, apply_timeout_ms: int = 60000) -> None:
+    def start(self, way: str, apply_timeout_ms: int = 60000, founding: str = "all-empty") -> None:
         """Begins the start of the unit, and does not wait for its end."""
         flags = f"--id 1 --listen {self.node.at} --metrics 127.0.0.1:{self.node.http} {peers([self.node])}"
         flags += " --on-repeat tolerate"  # This is the default on the guarded heap.
@@ -95,7 +95,7 @@ class Unit(ClusterTest):
         (HOME / f".config/systemd/user/{UNIT}.d/test.conf").write_text(
             f"[Service]\nUser=\nEnvironmentFile=\nEnvironmentFile={HOME}/tally.conf\n"
             f"WorkingDirectory={HOME}\nStandardError=append:{self.node.log}\n"
-            f'Environment="PROGRAM={way}" APPLY_TIMEOUT_MS={apply_timeout_ms}\n'
+            f'Environment="PROGRAM={way}" APPLY_TIMEOUT_MS={apply_timeout_ms} RGUARD_FOUNDING={founding}\n'
             f"WatchdogSec={WATCHDOG_SECONDS}\nTimeoutStartSec=3\n")
         self.systemctl("daemon-reload")
         self.systemctl("start", "--no-block", UNIT)
@@ -107,6 +107,14 @@ class Unit(ClusterTest):
 
     def is_left_alone(self, pid: str, state: str = "running") -> None:
         stays(lambda: (self.shows("MainPID"), self.shows("SubState")) == (pid, state), state, 2.5 * WATCHDOG_SECONDS)
+
+    def test_an_empty_node_waits_without_a_timeout(self) -> None:
+        self.start("streams", founding="")
+        pid = self.runs()
+        self.is_left_alone(pid)
+        self.assertEqual((self.node.get("/live"), self.node.get("/ready")), ((200, "ok\n"), (503, "asking\n")))
+        self.expect(0, "found: done", f"rguard-member {self.node.address} found")
+        self.assertEqual((self.node.send("5"), self.shows("MainPID")), ("5", pid))
 
     def test_a_slow_command_a_reload_and_a_stop(self) -> None:
         self.start("waits")

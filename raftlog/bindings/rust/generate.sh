@@ -13,7 +13,8 @@ printf '#include <errno.h>\n#include <raftguard/main.h>\n' >"$work/all.h"
 types='engine|engine_flag|error|flag|fp_(action|hit|site)|load|log_level|mark|peer|policy|program|role'
 types="$types|replica_(info|options)|(call|done|metrics|propose|query|result)_cb"
 opaque='arena|host|replica|service|stream'
-functions='client_fits|command_time_ms|flag_value|fp_(eval|register)|log_stderr|main_run|propose|replica_info|strerror'
+functions='client_fits|command_time_ms|flag_value|fp_(eval|register)|log_stderr|main_run|propose|strerror'
+functions="$functions|replica_(found|info)"
 functions="$functions|(query|submit_versioned)(_async)?|service_(call_async|open|stop|close)|stream_(read|write)"
 
 # Each release of these tools has its own way to write the same, so the system's come before those in a user's home.

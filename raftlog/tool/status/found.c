@@ -54,12 +54,15 @@ int st_found(struct st_operation *op)
                  op->cluster);
         return st_complain(op->o, ST_EXIT_REFUSED, "refused", what);
     }
-    if (op->diagnosis.leader == NULL) {
-        return st_wait_for(op, "the cluster has no leader");
+    /* A follower's word will do, since the operator may reach only one node, as through a tunnel. */
+    for (const struct st_node *n = op->survey.nodes; n < op->survey.nodes + op->survey.n; n++) {
+        if (n->outcome == ST_ANSWERED && n->reply.cluster == op->cluster && n->reply.leader != 0) {
+            printf("found: done; member %" PRIu64 " leads cluster %016" PRIx64 "\n",
+                   n->reply.leader, op->cluster);
+            return 0;
+        }
     }
-    printf("found: done; member %" PRIu64 " leads cluster %016" PRIx64 "\n",
-           op->diagnosis.leader->id, op->cluster);
-    return 0;
+    return st_wait_for(op, "the cluster has no leader");
 }
 
 /* A host knows only those with which it shares a group. The survey has all, so they are judged here too. */

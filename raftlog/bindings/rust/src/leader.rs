@@ -52,7 +52,7 @@ impl<E: Replicated> Service<E> {
     }
 }
 
-fn may_wait() -> Result<(), Error> {
+pub(crate) fn may_wait() -> Result<(), Error> {
     check(if holds_up_replica() { negated(EDEADLK) } else { 0 })
 }
 

@@ -18,6 +18,7 @@ mod engine;
 mod error;
 #[doc(hidden)]
 pub mod failpoint;
+mod found;
 mod leader;
 mod listener;
 mod plant;

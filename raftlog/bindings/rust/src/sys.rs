@@ -461,6 +461,13 @@ extern "C" {
 pub struct rguard_replica {
     _unused: [u8; 0],
 }
+extern "C" {
+    pub fn rguard_replica_found(
+        rep: *mut rguard_replica,
+        errmsg: *mut c::c_char,
+        errmsg_cap: usize,
+    ) -> c::c_int;
+}
 pub type rguard_propose_cb = Option<
     unsafe extern "C" fn(
         user: *mut c::c_void,
