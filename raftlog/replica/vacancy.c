@@ -208,38 +208,43 @@ static bool is_same(struct fingerprint a, struct fingerprint b)
 }
 
 /* Saves the empty state, which the engine has, and the copy's in turn. The former comes first and last, so that each tick of a
- * clock shows in its pattern. */
-static int take_patterns(rguard_replica *rep, struct pattern *empty, struct pattern *copy)
+ * clock shows in its pattern. *@again gets the fingerprint of the copy's state. */
+static int take_patterns(rguard_replica *rep, struct pattern *empty, struct pattern *copy,
+                         struct fingerprint *again)
 {
     struct fingerprint f;
     int rv = take_fingerprint(rep, &f, empty);
     for (unsigned i = 0; i < ROUNDS && rv == 0; i++) {
         rv = load_copy(rep);
-        rv = rv != 0 ? rv : take_fingerprint(rep, &f, copy);
+        rv = rv != 0 ? rv : take_fingerprint(rep, again, copy);
         rv = rv != 0 ? rv : load_empty(rep);
         rv = rv != 0 ? rv : take_fingerprint(rep, &f, empty);
     }
     return rv;
 }
 
-/* Content is a difference that does not vary. @is_shorter says that the copy has fewer bytes than the empty state. */
+/* Content is a difference that does not vary. The copy was @saved, and after a load it was saved @again. */
 static enum finding judge_patterns(const struct pattern *empty, const struct pattern *copy,
-                                   bool is_shorter, bool has_digest)
+                                   struct fingerprint saved, struct fingerprint again,
+                                   bool has_digest)
 {
     uint64_t varying = 0;
-    bool differs = false, empty_varies = empty->is_ragged;
+    bool differs = false, copy_varies = false;
     for (uint64_t i = 0; i < empty->len; i++) {
         const bool varies = empty->places[i] == VARIES || copy->places[i] == VARIES;
         varying += varies;
         differs |= !varies && empty->places[i] != copy->places[i];
-        empty_varies |= empty->places[i] == VARIES;
+        copy_varies |= copy->places[i] == VARIES;
     }
-    if (!empty->is_ragged && !copy->is_ragged && varying <= MOST_VARYING) {
-        return differs ? HAS_OTHER_BYTES : IS_ALIKE;
+    const bool lines_up = !empty->is_ragged && !copy->is_ragged && varying <= MOST_VARYING;
+    if (lines_up && !differs) {
+        return IS_ALIKE;
     }
-    /* The bytes cannot be lined up, as in a database's checkpoints. A new database may also lack what a load writes. Then only
-     * the equal digest speaks for the state. */
-    return has_digest && (empty_varies || is_shorter) ? IS_ALIKE : HAS_OTHER_BYTES;
+    /* A database's files also tell how often it has been opened, and a new one may lack what a load writes. */
+    const bool shows_history = (!copy_varies && !is_same(saved, again)) || saved.bytes < empty->len;
+    const bool is_noisy = !lines_up && (varying > 0 || empty->is_ragged);
+    /* The bytes then prove nothing, and only the equal digest can speak for the state. */
+    return has_digest && (shows_history || is_noisy) ? IS_ALIKE : HAS_OTHER_BYTES;
 }
 
 /* Compares the engine's state, whose copy has the fingerprint @saved, with the empty one. Unless it fails, it leaves the
@@ -275,8 +280,9 @@ static int compare(rguard_replica *rep, struct fingerprint saved, enum finding *
         return -ENOMEM;
     }
     struct pattern copy = {.places = places + f.bytes, .len = f.bytes};
-    rv = take_patterns(rep, &empty, &copy);
-    *out = judge_patterns(&empty, &copy, saved.bytes < f.bytes, rep->apply.engine.digest != NULL);
+    struct fingerprint again = {};
+    rv = take_patterns(rep, &empty, &copy, &again);
+    *out = judge_patterns(&empty, &copy, saved, again, rep->apply.engine.digest != NULL);
     free(places);
     return rv;
 }

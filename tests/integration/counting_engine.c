@@ -12,6 +12,7 @@
  *     no_snapshots         it cannot save its state
  *     stamps               each snapshot has a time
  *     noise                each snapshot has 200 random bytes
+ *     ages                 each snapshot says how often its database has been opened or loaded
  *     ticks                the first snapshot of the process has another time than all later ones
  *     no_space=N           the Nth snapshot of the process finds the disk full
  *     aborts_in_save=N     the Nth snapshot of the process crashes
@@ -38,6 +39,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <unistd.h>
 #include <uv.h>
 
 static struct database
@@ -47,6 +49,7 @@ static struct database
 } db;
 static struct raft raft;
 static bool has_committed;
+static uint64_t age;
 
 static int number(const char *prefix)
 {
@@ -130,6 +133,10 @@ static int view_files(void *user, void *view, const char *dir)
         (void)write_database(path,
                              (struct database){.count = has("ticks") ? saves > 1 : uv_hrtime()});
     }
+    if (has("ages")) {
+        snprintf(path, sizeof path, "%s/age", dir);
+        (void)write_database(path, (struct database){.count = age});
+    }
     for (int i = 0; has("noise") && i < 5; i++) {
         struct database noise;
         snprintf(path, sizeof path, "%s/noise%d", dir, i);
@@ -164,6 +171,8 @@ static int load(void *user, const struct rguard_load *what)
     }
     snprintf(path, sizeof path, "%s/db", what->dir != NULL ? what->dir : "");
     db = what->dir != NULL ? read_database(path) : (struct database){.count = 0};
+    snprintf(path, sizeof path, "%s/age", what->dir != NULL ? what->dir : "");
+    age = what->dir != NULL ? read_database(path).count + 1 : 0;
     has_committed = false;
     int rv = has("in_memory") ? 0 : write_database("db", db);
     if ((has("killed_after_load") && what->reason == RGUARD_LOAD_LEADER) ||
@@ -226,6 +235,7 @@ static void configure(struct rguard_replica_options *o)
                                     : RGUARD_FOUNDING_AUTO;
     o->policy = RGUARD_POLICY_ALWAYS_ABORT;
     db = read_database("db");
+    age = access("db", F_OK) == 0;
     if (value_of("kill_at=") != NULL && rguard_fp_set(value_of("kill_at="), "kill", NULL) != 0) {
         exit(1);
     }

@@ -56,13 +56,13 @@ class FirstStart(Silent):
                 self.assertEqual(self.a.files("quarantine-*") + self.a.files(KEPT), [])
 
     def test_an_empty_database_starts_although_its_snapshots_vary(self):
-        for words in "no_digest stamps", "no_digest ticks", "stamps", "stored_digest noise":
+        for words in "no_digest stamps", "no_digest ticks", "stamps", "stored_digest noise", "stored_digest ages":
             with self.subTest(words):
                 self.anew(0)
                 self.serves(words, 0)
 
     def test_content_is_refused_although_its_snapshots_vary(self):
-        for words in "no_digest stamps", "stored_digest stamps", "no_digest noise", "noise":
+        for words in "no_digest stamps", "stored_digest stamps", "no_digest noise", "noise", "ages":
             with self.subTest(words):
                 self.anew(DATA)
                 for _ in range(2):
