@@ -2,6 +2,7 @@
 /* A log that has lost its end is damaged, and one that was cut on purpose is not. */
 #include "tests/lib/wal/fault_disk.h"
 #include "unit.h"
+#include "wal/repair/member.h"
 
 #define LEN           3000u /* A record of this length fills a batch of one block. */
 #define PER_SEGMENT   62u
@@ -304,6 +305,69 @@ TEST_WITH(a_mark_from_before_a_cut_is_ignored, setup, teardown)
     patch(f->dir, "meta", WAL_META_BYTES, marks, sizeof marks);
     assert_int_equal(verify(f).verdict, RGUARD_WAL_CLEAN_END);
     assert_int_equal(verify(f).last_index, 5);
+}
+
+/* ---- the commit mark ---- */
+
+static void assert_commit_mark(const struct fixture *f, uint64_t index)
+{
+    rguard_wal *w = open_untimed(f);
+    const struct rguard_commit_mark mark = rguard__wal_commit_mark(w);
+    close_as_if_killed(f->dir, w);
+    assert_int_equal(mark.index, index);
+    assert_int_equal(mark.leader, index != 0 ? 3 : 0);
+}
+
+/* Leaves ten records, of which the last becomes committed only after its high-water mark. */
+static void commit_ten_records(const struct fixture *f)
+{
+    const struct rguard_wal_options o = small(f);
+    rguard_wal *w = must_open(f, &o);
+    append_range(w, 1, 10, 1, LEN, 1);
+    rguard__wal_commit_mark_raise(w, 9, 1, 3);
+    idle(w);
+    rguard__wal_commit_mark_raise(w, 10, 1, 3);
+    idle(w);
+    close_as_if_killed(f->dir, w);
+}
+
+TEST_WITH(a_commit_mark_is_written_without_a_batch_and_a_vote_carries_it_on, setup, teardown)
+{
+    const struct fixture *f = *state;
+    commit_ten_records(f);
+    assert_commit_mark(f, 10);
+    rguard_wal *w = open_untimed(f);
+    assert_int_equal(rguard_wal_meta_set(w, 2, 0), 0);
+    close_as_if_killed(f->dir, w);
+    assert_commit_mark(f, 10);
+}
+
+TEST_WITH(a_commit_mark_outlasts_a_resync, setup, teardown)
+{
+    const struct fixture *f = *state;
+    const struct rguard_wal_options o = small(f);
+    struct rguard_disk *disk;
+    rguard_wal *old;
+    commit_ten_records(f);
+    zero_the_end(f);
+    assert_int_equal(rguard__disk_open(f->dir, "sync", &disk), 0);
+    assert_int_equal(rguard__wal_give_up_tail(disk, &o), 0);
+    assert_commit_mark(f, 10);
+    assert_int_equal(rguard__disk_open(f->dir, "sync", &disk), 0);
+    assert_int_equal(rguard__wal_open_unrepairable(disk, f->dir, &o, &old), 0);
+    assert_int_equal(rguard__disk_open(f->dir, "sync", &disk), 0);
+    assert_int_equal(rguard__wal_start_over(disk, &o, old, 0, 1), 0);
+    assert_int_equal(rguard_wal_close(old), 0);
+    assert_commit_mark(f, 10);
+}
+
+TEST_WITH(an_operator_who_drops_the_tail_takes_the_commit_mark_back, setup, teardown)
+{
+    const struct fixture *f = *state;
+    commit_ten_records(f);
+    zero_the_end(f);
+    assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, NULL), 0);
+    assert_commit_mark(f, 0);
 }
 
 /* Stores a vote while the mark for a segment's first batch is being written, and appends. */

@@ -284,6 +284,56 @@ TEST_WITH(test_without_copies_the_oracle_sees_a_loss, set_up, tear_down)
     assert_int_not_equal(w.losses, 0);
 }
 
+/* Returns the commit mark that the first group would have after a power failure. */
+static uint64_t stored_commit_mark(void)
+{
+    struct sim_disk *after = sim_disk_clone(w.disk, 1);
+    struct log log;
+    sim_disk_crash(after, SIM_CRASH_NOTHING);
+    assert_int_equal(open_log(after, &log), 0);
+    rguard_wal *group = open_group(&log, 0);
+    const uint64_t index = rguard__wal_commit_mark(group).index;
+    rguard_wal_close(group);
+    close_log(&log);
+    sim_disk_free(after);
+    return index;
+}
+
+static void let_time_pass(uint64_t ms)
+{
+    w.now_ms += ms;
+    rguard__shared_process(w.log.shared);
+    flush();
+}
+
+TEST_WITH(test_a_commit_mark_is_stored_in_time_once_the_log_is_upgraded, set_up, tear_down)
+{
+    stop();
+    w.now_ms = 1;
+    start();
+    let_time_pass(1);
+    rguard__wal_commit_mark_raise(w.groups[0], 1, 2, 3);
+    let_time_pass(RGUARD_COMMIT_MARK_MS);
+    assert_int_equal(stored_commit_mark(), 0);
+    assert_int_equal(rguard__wal_commit_mark_persist(w.groups[0]), 0);
+    let_time_pass(RGUARD_COMMIT_MARK_MS);
+    assert_int_equal(stored_commit_mark(), 1);
+    rguard__wal_commit_mark_raise(w.groups[0], 2, 2, 3);
+    assert_in_range(rguard__shared_timeout_ms(w.log.shared), 0, RGUARD_COMMIT_MARK_MS);
+    let_time_pass(RGUARD_COMMIT_MARK_MS);
+    assert_int_equal(stored_commit_mark(), 2);
+}
+
+TEST_WITH(test_a_commit_mark_outlasts_compaction_and_giving_the_log_up, set_up, tear_down)
+{
+    assert_int_equal(rguard__wal_commit_mark_persist(w.groups[0]), 0);
+    rguard__wal_commit_mark_raise(w.groups[0], 1, 2, 3);
+    work();
+    assert_int_equal(w.losses, 0);
+    assert_int_equal(rguard__group_log_give_up(w.groups[0], true, 0), 0);
+    assert_int_equal(stored_commit_mark(), 1);
+}
+
 TEST_WITH(test_a_failed_write_poisons_all, set_up, tear_down)
 {
     flush();

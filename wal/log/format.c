@@ -128,7 +128,9 @@ void rguard__wal_meta_seal(struct wal_meta *m)
     bool member = m->cluster != 0 || m->former != 0 || m->returning != 0 || m->company != 0 ||
                   m->proposed != 0;
     m->magic = WAL_META_MAGIC;
-    m->version = member ? WAL_META_MEMBER : WAL_VERSION;
+    m->version = m->groups_mark_commits != 0 ? WAL_META_GROUPS
+                 : member                    ? WAL_META_MEMBER
+                                             : WAL_VERSION;
     m->crc = header_crc(m, sizeof *m, m->slot);
 }
 
@@ -136,7 +138,8 @@ enum wal_header_state rguard__wal_meta_check(const void *block, uint32_t slot, s
 {
     memcpy(out, block, sizeof *out);
     enum wal_header_state state = header_check(out, sizeof *out, WAL_META_MAGIC, slot);
-    if (state == WAL_HEADER_OTHER && out->version == WAL_META_MEMBER) {
+    if (state == WAL_HEADER_OTHER &&
+        (out->version == WAL_META_MEMBER || out->version == WAL_META_GROUPS)) {
         state = WAL_HEADER_OK;
     }
     if (state == WAL_HEADER_OK && (out->slot != slot || out->generation % 2 != slot / 2)) {
@@ -150,21 +153,25 @@ void rguard__wal_high_water_encode(uint8_t *block, const struct wal_meta *meta, 
     struct wal_high_water_mark m = {.magic = WAL_HIGH_MAGIC,
                                     .version = WAL_VERSION,
                                     .generation = meta->generation,
-                                    .lsn = lsn};
+                                    .lsn = lsn,
+                                    .commit_index = meta->commit.index,
+                                    .commit_term = meta->commit.term,
+                                    .commit_leader = meta->commit.leader};
     memcpy(m.uuid, meta->uuid, WAL_UUID);
     m.crc = header_crc(&m, sizeof m, 0);
     memset(block, 0, WAL_BLOCK);
     memcpy(block, &m, sizeof m);
 }
 
-bool rguard__wal_high_water_decode(const uint8_t *block, const struct wal_meta *meta, uint64_t *lsn)
+bool rguard__wal_high_water_decode(const uint8_t *block, const struct wal_meta *meta,
+                                   struct wal_high_water_mark *out)
 {
     struct wal_high_water_mark m;
     memcpy(&m, block, sizeof m);
     const enum wal_header_state state = header_check(&m, sizeof m, WAL_HIGH_MAGIC, 0);
     const bool counts = state == WAL_HEADER_OK && m.generation == meta->generation &&
                         memcmp(m.uuid, meta->uuid, WAL_UUID) == 0;
-    *lsn = counts ? m.lsn : 0;
+    *out = counts ? m : (struct wal_high_water_mark){};
     return state != WAL_HEADER_BAD;
 }
 

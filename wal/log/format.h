@@ -7,6 +7,8 @@
 
 #include <raftguard/wal.h>
 
+#include "wal/log/commit_mark.h"
+
 /* The on-disk format of the log, version 2. It is little endian, in blocks of 4096 bytes.
  *
  *     directory   lock  meta  00000000000000000001.wal  00000000000000000002.wal  ...
@@ -67,12 +69,13 @@
  * so that a program can tell "of another release" from "damaged".
  *
  * Metadata has version 2 until it holds member state (struct rguard_wal_member), and 3 from then
- * on. */
+ * on. That of a shared log has version 4 once the groups' records may hold commit marks. */
 
 static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the host's byte order");
 
 #define WAL_VERSION     2u
 #define WAL_META_MEMBER 3u /* Metadata that holds member state has this version. */
+#define WAL_META_GROUPS 4u /* Metadata with `groups_mark_commits` has this version. */
 #define WAL_REUSED      3u /* The header of a reused segment has this version. */
 #define WAL_BLOCK       4096u
 #define WAL_SECTOR      512u
@@ -241,7 +244,11 @@ struct wal_meta
     /* In version 3 of the metadata, these store the fields of the same names in struct
      * rguard_wal_member (wal.h). */
     uint64_t cluster, former, returning, company, proposed;
-    uint8_t reserved[360];
+    /* This is zeroed in a file from before 0.10. In memory it may be ahead of the file. */
+    struct rguard_commit_mark commit;
+    /* This is 1 in a shared log whose STATE records may hold commit marks (shared/shared.h). */
+    uint64_t groups_mark_commits;
+    uint8_t reserved[320];
 };
 
 #define WAL_META_SLOTS 4u
@@ -260,7 +267,9 @@ struct wal_high_water_mark
     /* The high-water mark is valid only while the newest metadata has this generation. */
     uint64_t generation;
     uint64_t lsn; /* Every log byte below this offset (LSN) was durable. */
-    uint8_t reserved[464];
+    /* The commit mark had come this far. These fields are 0 in a file from before 0.10. */
+    uint64_t commit_index, commit_term, commit_leader;
+    uint8_t reserved[440];
 };
 
 #define WAL_HIGH_WATER_SLOTS 2u
@@ -342,7 +351,9 @@ WAL_AT(wal_meta, former, 120);
 WAL_AT(wal_meta, returning, 128);
 WAL_AT(wal_meta, company, 136);
 WAL_AT(wal_meta, proposed, 144);
-WAL_AT(wal_meta, reserved, 152);
+WAL_AT(wal_meta, commit, 152);
+WAL_AT(wal_meta, groups_mark_commits, 184);
+WAL_AT(wal_meta, reserved, 192);
 static_assert(sizeof(struct wal_meta) == 512, "a slot's contents are one sector");
 WAL_AT(wal_high_water_mark, magic, 0);
 WAL_AT(wal_high_water_mark, version, 8);
@@ -350,7 +361,10 @@ WAL_AT(wal_high_water_mark, crc, 12);
 WAL_AT(wal_high_water_mark, uuid, 16);
 WAL_AT(wal_high_water_mark, generation, 32);
 WAL_AT(wal_high_water_mark, lsn, 40);
-WAL_AT(wal_high_water_mark, reserved, 48);
+WAL_AT(wal_high_water_mark, commit_index, 48);
+WAL_AT(wal_high_water_mark, commit_term, 56);
+WAL_AT(wal_high_water_mark, commit_leader, 64);
+WAL_AT(wal_high_water_mark, reserved, 72);
 static_assert(sizeof(struct wal_high_water_mark) == 512, "a high-water mark is one sector");
 
 /* The result of checking a header: good, all zeros, good but of another format version, or
@@ -416,12 +430,12 @@ void rguard__wal_meta_seal(struct wal_meta *m);
 enum wal_header_state rguard__wal_meta_check(const void *block, uint32_t slot,
                                              struct wal_meta *out);
 
-/* Fills @block with a high-water mark at @lsn for the generation of @meta. */
+/* Fills @block with a high-water mark at @lsn, for the generation and the commit mark of @meta. */
 void rguard__wal_high_water_encode(uint8_t *block, const struct wal_meta *meta, uint64_t lsn);
-/* Sets *@lsn to the high-water mark in @block, or to 0 if it has none for the generation of @meta.
- * Returns false if the block is damaged. */
+/* Sets *@out to the high-water mark in @block, or zeroes it if that has none for the generation of
+ * @meta. Returns false if the block is damaged. */
 bool rguard__wal_high_water_decode(const uint8_t *block, const struct wal_meta *meta,
-                                   uint64_t *lsn);
+                                   struct wal_high_water_mark *out);
 
 /* Returns the space that a record of @len bytes takes in the payload of a batch. */
 static inline uint64_t padded_len(uint32_t len)

@@ -10,6 +10,8 @@
  * of a segment: it is acknowledged only when the mark has passed it, so a missing file is always
  * seen. No batch is in flight meanwhile, so that mark is written as batches are, without the worker.
  *
+ * A mark also carries the commit mark (commit_mark.h), and is written for that alone if no batch follows.
+ *
  * A mark counts only while the metadata has the generation that the mark names. Every later
  * generation has an acked_lsn that is at least as high, unless the log was cut on purpose. So a cut
  * invalidates the mark.
@@ -20,21 +22,27 @@
 
 #include <errno.h>
 #include <limits.h>
+#include <sys/param.h>
 
-#define INTERVAL_MS 100u
+#define INTERVAL_MS RGUARD_COMMIT_MARK_MS
 
+static bool lags(const rguard_wal *w);
 static bool is_behind(const rguard_wal *w);
 static void postpone(rguard_wal *w);
 static void start(rguard_wal *w);
 
 void rguard__wal_high_water_raise(rguard_wal *w, uint64_t lsn)
 {
-    struct wal_high_water *m = &w->high_water;
-    RGUARD_ASSERT(lsn >= m->wanted);
-    if (m->wanted <= m->durable) {
+    RGUARD_ASSERT(lsn >= w->high_water.wanted);
+    rguard__wal_high_water_expect(w);
+    w->high_water.wanted = lsn;
+}
+
+void rguard__wal_high_water_expect(rguard_wal *w)
+{
+    if (!lags(w)) {
         postpone(w);
     }
-    m->wanted = lsn;
 }
 
 bool rguard__wal_high_water_is_urgent(const rguard_wal *w)
@@ -86,10 +94,15 @@ void rguard__wal_high_water_wait(rguard_wal *w)
     }
 }
 
+static bool lags(const rguard_wal *w)
+{
+    const struct wal_high_water *m = &w->high_water;
+    return m->wanted > m->durable || w->meta.commit.index > m->committed;
+}
+
 static bool is_behind(const rguard_wal *w)
 {
-    return w->high_water.wanted > w->high_water.durable && w->poisoned == 0 &&
-           !w->options.read_only && !w->damaged;
+    return lags(w) && w->poisoned == 0 && !w->options.read_only && !w->damaged;
 }
 
 static void postpone(rguard_wal *w)
@@ -124,7 +137,8 @@ static void on_written(void *user, int status)
         m->has_failed |= status == -EIO;
         return;
     }
-    m->durable = m->writing > m->durable ? m->writing : m->durable;
+    m->durable = MAX(m->durable, m->writing);
+    m->committed = MAX(m->committed, m->writing_commit);
     m->slot = (m->slot + 1) % WAL_HIGH_WATER_SLOTS;
 }
 
@@ -135,6 +149,7 @@ static void start(rguard_wal *w)
     RGUARD_ASSERT(m->wanted <= w->end + (w->batch_waits ? w->batch.length : 0));
     rguard__wal_high_water_encode(m->block, &w->meta, m->wanted);
     m->writing = m->wanted;
+    m->writing_commit = w->meta.commit.index;
     m->running = true;
     postpone(w);
     const struct rguard_disk_ops *ops = w->disk->ops;

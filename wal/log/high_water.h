@@ -16,8 +16,9 @@ struct wal_high_water
     /* The file `meta` proves, by a high-water mark or by its acked_lsn, that the log is durable
      * below this offset (LSN). */
     uint64_t durable;
-    /* The time (ms) at which the next high-water mark is written, if `wanted` is above
-     * `durable`. */
+    /* The commit mark is stored up to this index. A group log has this field too. */
+    uint64_t committed;
+    /* The time (ms) at which the next high-water mark is written, if the file is behind in either. */
     uint64_t due_ms;
     /* Which of the two slots in `meta` gets the next high-water mark. The other has the newest
      * one. */
@@ -27,14 +28,16 @@ struct wal_high_water
     bool running;
     /* True while that write is the disk's one asynchronous write, so that no batch can start. */
     bool blocks_batches;
-    /* The log offset (LSN) in the high-water mark that is being written from `block`. */
-    uint64_t writing;
+    /* The high-water mark that is being written from `block` has this offset (LSN) and commit index. */
+    uint64_t writing, writing_commit;
     uint8_t *block;
 };
 
 /* Notes that the log is durable below the offset @lsn. A high-water mark in the file `meta` will
  * record that within about 100 ms. */
 void rguard__wal_high_water_raise(rguard_wal *w, uint64_t lsn);
+/* Has a high-water mark follow within about 100 ms. Call it before the commit mark is raised. */
+void rguard__wal_high_water_expect(rguard_wal *w);
 /* Returns true while the file `meta` does not prove yet that the newest segment file has records,
  * so that the loss of that file would go unnoticed. No append in it is reported durable until this
  * is false. */

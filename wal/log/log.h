@@ -73,6 +73,8 @@ struct rguard_wal
     /* The result of its second copy, if that is written in the background; 1 until it is known. */
     int meta_copy_status;
     struct wal_high_water high_water;
+    /* In a shared log, the groups' raised commit marks are written at this time (ms), or it is 0. */
+    uint64_t group_marks_due_ms;
 
     struct wal_segments segments;
     /* The open file of the current segment, which is the last one. */

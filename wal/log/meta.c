@@ -86,6 +86,7 @@ int rguard__wal_meta_create(rguard_wal *w)
     if (rc == 0) {
         w->meta_file = f;
         w->high_water.durable = w->meta.acked_lsn;
+        w->high_water.committed = w->meta.commit.index;
     } else if (f != NULL) {
         ops->close(w->disk, f);
         (void)ops->unlink(w->disk, RGUARD_FILE_TMP_META);
@@ -190,6 +191,7 @@ static int write_generation(rguard_wal *w, const struct wal_meta *next, bool par
     }
     w->meta = m;
     w->high_water.durable = m.acked_lsn;
+    w->high_water.committed = m.commit.index;
     return 0;
 }
 

@@ -46,7 +46,8 @@ static void inherit(rguard_wal *w, struct wal_scan *s)
     w->last_prev = s->last_prev;
     w->end = w->completed_lsn = w->acked_lsn = s->end;
     w->recorded_lsn = s->last.acked_lsn;
-    w->high_water = (struct wal_high_water){.block = w->high_water.block};
+    w->high_water =
+        (struct wal_high_water){.committed = s->meta.commit.index, .block = w->high_water.block};
 }
 
 /* ---- no log ---- */

@@ -263,14 +263,23 @@ static void scan_high_water(struct wal_scan *s, struct rguard_file *f)
         return;
     }
     for (uint32_t i = 0; i < WAL_HIGH_WATER_SLOTS; i++) {
-        uint64_t lsn;
-        if (!rguard__wal_high_water_decode(s->buf + i * WAL_BLOCK, &s->meta, &lsn) ||
+        struct wal_high_water_mark m;
+        if (!rguard__wal_high_water_decode(s->buf + i * WAL_BLOCK, &s->meta, &m) ||
             s->bad[i * WAL_BLOCK / WAL_SECTOR] != 0) {
             s->bad_marks |= 1u << i;
             rguard__wal_warn(s, 0, WAL_META_BYTES + i * WAL_BLOCK,
                              "one copy of the high-water mark is damaged");
-        } else if (lsn > s->high_water) {
-            s->high_water = lsn;
+            continue;
+        }
+        /* The newer mark may differ from the other in either number alone. */
+        if (m.lsn > s->high_water) {
+            s->high_water = m.lsn;
+            s->high_water_slot = i;
+        }
+        if (m.commit_index > s->meta.commit.index) {
+            s->meta.commit.index = m.commit_index;
+            s->meta.commit.term = m.commit_term;
+            s->meta.commit.leader = m.commit_leader;
             s->high_water_slot = i;
         }
     }

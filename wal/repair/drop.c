@@ -123,12 +123,19 @@ static size_t files_after_cut(const struct wal_scan *s, const struct wal_cut *cu
     return s->n_sequences - i;
 }
 
+/* Who asks for a cut: a re-sync gets the records back from a leader, and an operator gives them up. */
+enum asker { RESYNC, OPERATOR };
+
 /* Writes metadata that allows the log to end at the cut. If the dropped records may have been
  * @acked, it also marks the node as a recovering member. */
-static int allow_cut(rguard_wal *w, const struct wal_cut *cut, bool acked)
+static int allow_cut(rguard_wal *w, const struct wal_cut *cut, enum asker asker, bool acked)
 {
     struct wal_meta next = w->meta;
     next.clean = 0;
+    /* Only an operator takes back what is known to be committed. */
+    if (asker == OPERATOR && next.commit.index > cut->last_index) {
+        next.commit = (struct rguard_commit_mark){};
+    }
     if (acked && next.node_id != 0) {
         rguard__wal_random(w, &next.returning, sizeof next.returning);
         next.returning |= 1;
@@ -140,7 +147,7 @@ static int allow_cut(rguard_wal *w, const struct wal_cut *cut, bool acked)
     return rguard__wal_meta_write(w, &next);
 }
 
-static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
+static int drop(rguard_wal *w, struct wal_scan *s, enum asker asker, bool acked)
 {
     RGUARD_ASSERT(!w->options.read_only);
     RGUARD_TEST_ASSERT(s->cut.known && s->cut.k < s->segments.n);
@@ -155,6 +162,7 @@ static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
     if (rc != 0) {
         return rc;
     }
+    const char *copy = asker == RESYNC ? RGUARD_PREFIX_QUARANTINE_TAIL : RGUARD_PREFIX_QUARANTINE;
     rc = rguard__wal_quarantine(w, copy, &segment, cut.end, files, n);
     if (rc != 0) {
         return rc;
@@ -163,7 +171,7 @@ static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
     if (rc != 0) {
         return rc;
     }
-    rc = allow_cut(w, &cut, acked);
+    rc = allow_cut(w, &cut, asker, acked);
     if (rc != 0) {
         return rc;
     }
@@ -192,12 +200,12 @@ static int record_cut(rguard_wal *w, uint64_t left, uint64_t base_index, uint64_
     return rc;
 }
 
-static int cut_here(rguard_wal *w, struct wal_scan *s, const char *copy,
+static int cut_here(rguard_wal *w, struct wal_scan *s, enum asker asker,
                     struct rguard_wal_report *r)
 {
     struct rguard_wal_report again;
     rguard__remove_temp_files(w->disk); /* The copy needs disk space. */
-    int rc = drop(w, s, copy, r->verdict != RGUARD_WAL_TORN_TAIL);
+    int rc = drop(w, s, asker, r->verdict != RGUARD_WAL_TORN_TAIL);
     if (rc != 0) {
         goto explain;
     }
@@ -224,7 +232,7 @@ explain:
 }
 
 static int drop_tail(struct rguard_disk *disk, const struct rguard_wal_options *options,
-                     const char *copy, bool accept, struct rguard_wal_report *report)
+                     enum asker asker, bool accept, struct rguard_wal_report *report)
 {
     struct rguard_wal_report r;
     rguard_wal *w;
@@ -237,7 +245,7 @@ static int drop_tail(struct rguard_disk *disk, const struct rguard_wal_options *
     rc = may_cut(&s, accept, &r);
     bool cuts = rc == 0 && r.verdict != RGUARD_WAL_CLEAN_END && !w->options.read_only;
     if (cuts) {
-        rc = cut_here(w, &s, copy, &r);
+        rc = cut_here(w, &s, asker, &r);
     }
     rguard__wal_scan_free(&s);
     rguard__wal_report_out(&r, report);
@@ -251,12 +259,12 @@ static int drop_tail(struct rguard_disk *disk, const struct rguard_wal_options *
 int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
                                bool accept, struct rguard_wal_report *report)
 {
-    return drop_tail(disk, options, RGUARD_PREFIX_QUARANTINE, accept, report);
+    return drop_tail(disk, options, OPERATOR, accept, report);
 }
 
 int rguard__wal_give_up_tail(struct rguard_disk *disk, const struct rguard_wal_options *options)
 {
-    return drop_tail(disk, options, RGUARD_PREFIX_QUARANTINE_TAIL, true, NULL);
+    return drop_tail(disk, options, RESYNC, true, NULL);
 }
 
 int rguard_wal_drop_tail(const char *dir, bool accept_data_loss, bool dry_run,

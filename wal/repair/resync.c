@@ -180,6 +180,10 @@ static void inherit_vote(rguard_wal *w, const rguard_wal *old, uint64_t cluster,
     m->acked_lsn = m->base_index = m->base_term = m->base_lsn = m->clean = 0;
     m->first_segment = NO_SEGMENT;
     m->node_id = w->options.node_id;
+    /* Metadata that names no cluster, or another, says nothing of what this one has committed. */
+    if (m->cluster != cluster) {
+        m->commit = (struct rguard_commit_mark){};
+    }
     m->cluster = cluster;
     m->company = 1;
     rguard__wal_random(w, &m->returning, sizeof m->returning);

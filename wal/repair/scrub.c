@@ -510,10 +510,11 @@ bool rguard__wal_is_unlinked(const rguard_wal *w)
 /* Returns true if the high-water marks on disk prove less than those that were written. */
 static bool mark_is_lost(const rguard_wal *w, const uint8_t *file, int64_t bytes)
 {
-    uint64_t highest = w->meta.acked_lsn, lsn;
+    uint64_t highest = w->meta.acked_lsn;
     for (int64_t at = WAL_META_BYTES; at + WAL_BLOCK <= bytes; at += WAL_BLOCK) {
-        (void)rguard__wal_high_water_decode(file + at, &w->meta, &lsn);
-        highest = lsn > highest ? lsn : highest;
+        struct wal_high_water_mark m;
+        (void)rguard__wal_high_water_decode(file + at, &w->meta, &m);
+        highest = m.lsn > highest ? m.lsn : highest;
     }
     return highest < w->high_water.durable;
 }

@@ -79,7 +79,9 @@ static void take_state(rguard_wal *w, const struct group_state *state)
                                 .former = state->former,
                                 .returning = state->returning,
                                 .company = state->company,
-                                .proposed = state->proposed};
+                                .proposed = state->proposed,
+                                .commit = state->commit};
+    w->high_water.committed = state->commit.index;
 }
 
 static int take_bounds(const struct load *d, uint64_t at, const struct shared_record *r)
@@ -156,6 +158,7 @@ static void go_back(const struct load *d, struct group_log *l)
     w->tail_index = l->salvage.last_before_gap;
     if (w->meta.cluster == 0) {
         w->base_index = w->base_term = w->tail_index = w->tail_term = 0;
+        w->meta.commit = (struct rguard_commit_mark){};
     }
     put_in_doubt(l);
 }
@@ -472,6 +475,9 @@ int rguard__shared_copy(struct rguard_shared *s, uint64_t id, rguard_wal *to)
     struct rguard_shared *copy = NULL;
     size_t queued = 0;
     int rc = rguard__shared_flush(s);
+    if (rc == 0 && s->shared_log->meta.groups_mark_commits != 0) {
+        rc = rguard__wal_upgrade_shared_log(to);
+    }
     rc = rc != 0 ? rc : rguard__shared_open(to, wake_nobody, &copy);
     for (size_t i = 0; i < s->n && rc == 0; i++) {
         rc = id == 0 || id == s->groups[i].id ? copy_group(s->groups[i].group, copy, &queued) : 0;

@@ -131,12 +131,16 @@ int rguard__shared_write_state(struct group_log *l)
                                       .former = m->former,
                                       .returning = m->returning,
                                       .company = m->company,
-                                      .proposed = m->proposed};
-    struct shared_write *w = rguard__shared_write_new(l, 1, sizeof state);
+                                      .proposed = m->proposed,
+                                      .commit = m->commit};
+    const size_t bytes =
+        rguard__wal_commit_mark_is_volatile(&l->wal) ? SHORT_STATE_BYTES : sizeof state;
+    struct shared_write *w = rguard__shared_write_new(l, 1, bytes);
     if (w == NULL) {
         return fail(l->shared, -ENOMEM);
     }
-    memcpy(rguard__shared_write_add(w, GROUP_STATE, sizeof state), &state, sizeof state);
+    memcpy(rguard__shared_write_add(w, GROUP_STATE, bytes), &state, bytes);
+    l->wal.high_water.committed = bytes == sizeof state ? m->commit.index : 0;
     l->state_at = w->last;
     return rguard__shared_write_begin(w);
 }
@@ -160,8 +164,8 @@ static bool is_sound(const struct shared_record *r)
         case GROUP_ENTRY:
             return r->len >= sizeof r->entry && r->entry.index != 0 && r->entry.index <= INT64_MAX;
         case GROUP_STATE:
-            return r->len == sizeof r->state && r->state.base_index <= r->state.last_index &&
-                   r->state.last_index <= INT64_MAX;
+            return (r->len == sizeof r->state || r->len == SHORT_STATE_BYTES) &&
+                   r->state.base_index <= r->state.last_index && r->state.last_index <= INT64_MAX;
         default:
             return r->type == GROUP_DELETE && r->len == sizeof r->group;
     }
@@ -182,7 +186,7 @@ int rguard__shared_read(struct rguard_shared *s, uint64_t at, struct shared_reco
     if (rc != 0) {
         return rc;
     }
-    *out = (struct shared_record){.type = r.type, .len = r.len, .bytes = s->buf};
+    *out = (struct shared_record){.type = r.type, .len = r.len, .bytes = s->buf, .state = {}};
     memcpy(&out->state, s->buf, r.len < sizeof out->state ? r.len : sizeof out->state);
     return is_sound(out) && out->group != 0 ? 0 : RGUARD_ECORRUPT;
 }
@@ -203,6 +207,37 @@ int rguard__shared_checkpoint(struct rguard_shared *s)
     return rc;
 }
 
+/* Tells whether a STATE for every group can be written without filling the disk. */
+static bool has_room_for_states(const struct rguard_shared *s)
+{
+    const rguard_wal *w = s->shared_log;
+    return s->failed == 0 && !w->options.read_only &&
+           rguard_wal_room(w) >
+               w->options.segment_bytes / 2 + s->n * cost_of(sizeof(struct group_state));
+}
+
+/* Writes a STATE for each group whose commit mark has risen since its last one. */
+static void write_commit_marks(struct rguard_shared *s)
+{
+    s->shared_log->group_marks_due_ms = 0;
+    if (!has_room_for_states(s)) {
+        return;
+    }
+    for (size_t i = 0; i < s->n; i++) {
+        struct group_log *l = s->groups[i].group;
+        if (l->wal.meta.commit.index > l->wal.high_water.committed) {
+            (void)rguard__shared_write_state(l); /* A failure poisons the group logs. */
+        }
+    }
+}
+
+/* Returns the milliseconds until write_commit_marks() is due, or -1. */
+static int commit_marks_timeout_ms(const struct rguard_shared *s)
+{
+    const uint64_t due = s->shared_log->group_marks_due_ms;
+    return due == 0 ? -1 : (int)(due - MIN(due, rguard__wal_now_ms(s->shared_log)));
+}
+
 /* Writes a checkpoint, unless the log ends with one or the disk is nearly full. */
 static void checkpoint_if_needed(struct rguard_shared *s)
 {
@@ -212,9 +247,7 @@ static void checkpoint_if_needed(struct rguard_shared *s)
         needed = needed || s->groups[i].group->state_at + s->n <= w->tail_index;
     }
     s->checkpoint_ms = rguard__wal_now_ms(w) + MAX(s->n * CHECKPOINT_MS_PER_GROUP, 1000);
-    if (needed && s->failed == 0 && !w->options.read_only && !RGUARD_TEST_OFF("checkpoint") &&
-        rguard_wal_room(w) >
-            w->options.segment_bytes / 2 + s->n * cost_of(sizeof(struct group_state))) {
+    if (needed && !RGUARD_TEST_OFF("checkpoint") && has_room_for_states(s)) {
         (void)rguard__shared_checkpoint(s); /* A failure poisons the group logs. */
     }
 }
@@ -226,6 +259,9 @@ void rguard__shared_close(struct rguard_shared *s)
     }
     if (s->checkpoint_ms != 0) {
         checkpoint_if_needed(s);
+    }
+    if (commit_marks_timeout_ms(s) >= 0) {
+        write_commit_marks(s);
     }
     (void)rguard__shared_flush(s);
     while (s->n > 0) {
@@ -443,6 +479,9 @@ void rguard__shared_process(struct rguard_shared *s)
     if (rguard__wal_now_ms(s->shared_log) >= s->checkpoint_ms) {
         checkpoint_if_needed(s);
     }
+    if (commit_marks_timeout_ms(s) == 0) {
+        write_commit_marks(s);
+    }
     if (is_due(s)) {
         s->stuck = compact_step(s);
         s->again_ms = rguard__wal_now_ms(s->shared_log) + STUCK_MS;
@@ -462,7 +501,8 @@ void rguard__shared_process(struct rguard_shared *s)
 
 int rguard__shared_timeout_ms(const struct rguard_shared *s)
 {
-    int ms = rguard_wal_timeout_ms(s->shared_log);
+    const int log_ms = rguard_wal_timeout_ms(s->shared_log), marks_ms = commit_marks_timeout_ms(s);
+    const int ms = log_ms < 0 || marks_ms < 0 ? MAX(log_ms, marks_ms) : MIN(log_ms, marks_ms);
     return ms != 0 && is_due(s) ? 1 : ms;
 }
 

@@ -6,7 +6,7 @@
  * has three types of records:
  *
  *     ENTRY    one record of a group log, after a struct group_entry
- *     STATE    the rest of a group log: term, vote, member state, and its first and last index
+ *     STATE    the rest of a group log: term, vote, member state, commit mark, first and last index
  *     DELETE   the id of a group whose log has been deleted
  *
  * A group log is its newest STATE, extended by the ENTRYs that follow it. Of several ENTRYs with
@@ -42,9 +42,15 @@ struct group_state
 {
     uint64_t group, base_index, base_term, last_index;
     uint64_t term, vote, cluster, former, returning, company, proposed;
+    /* The record ends before this field, unless the shared log's metadata has version 4. */
+    struct rguard_commit_mark commit;
 };
 
-static_assert(sizeof(struct group_entry) == 32 && sizeof(struct group_state) == 88, "the format");
+#define SHORT_STATE_BYTES offsetof(struct group_state, commit)
+
+static_assert(sizeof(struct group_entry) == 32 && SHORT_STATE_BYTES == 88 &&
+                  sizeof(struct group_state) == 120,
+              "the format");
 
 /* The in-memory description of one record of a group log. */
 struct entry_ref
