@@ -71,6 +71,9 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
     [RGUARD_END_DATABASE_IN_DOUBT] =
         {"its state has been kept over two faults or a wild write, and is built anew", BY_POLICY,
          ONCE},
+    [RGUARD_END_DATABASE_LOGGED] =
+        {"its log has caught up with a state that it does not trust, which is built anew", DAMAGED,
+         ONCE},
     [RGUARD_END_LACKS_PADDING] =
         {"an entry has overrun an older block on two members, and only a new "
          "load gives that block padding",

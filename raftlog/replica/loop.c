@@ -139,6 +139,7 @@ static void process_pending_work(rguard_replica *rep)
         after = fingerprint(rep);
     } while ((rguard__reload_is_due(rep) || !same(&before, &after)) && ++passes < MOST_PASSES);
     end_if_failed(rep);
+    rguard__commit_mark_step(rep);
 
     rguard__blocked_step(rep);
     rguard__fault_messages_step(rep);

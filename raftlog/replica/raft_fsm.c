@@ -96,8 +96,9 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
     if (node->rejections.n != 0 || index <= rep->apply.durable.kept) {
         return false;
     }
-    /* The cluster id has to be stored before the first command after the entry that assigns it. */
-    if (node->member.cluster == 0) {
+    /* The cluster id has to be stored before the first command after the entry that assigns it, and the term before
+     * any command that it has committed. */
+    if (node->member.cluster == 0 || rep->storage.vote_dirty) {
         return false;
     }
     if (has_record_of_failure(rep, index) || fault_message_bears_on(&rep->fault_messages, index)) {
@@ -142,6 +143,10 @@ static bool count_entry(rguard_replica *rep, uint64_t index)
 static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c)
 {
     rguard__cluster_id_applied(&rep->peers);
+    /* A database's position counts as a commit mark, which must not be ahead of the term on disk (commit_mark.h). */
+    if (rep->apply.engine.durable != NULL && rguard__store_vote(rep) != 0) {
+        return false;
+    }
     if (rep->tolerance.incurable.has_spread && rep->node.engine_waits_at == 0) {
         /* The replica is poisoned once libraft has started. */
         rguard__engine_goes_on_at(&rep->node, c->index);

@@ -127,6 +127,7 @@ static void on_appended(void *user, int status)
     }
     RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
     if (rguard__may(&rep->node, RGUARD_MAY_STORE)) {
+        rguard__durable_on_stored(&rep->apply);
         rguard__batch_on_stored(rep);
         /* libraft would at once apply the entries that this commits, and the engine has used up its time. */
         if (status == 0 && rguard__must_yield(rep) && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {

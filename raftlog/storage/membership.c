@@ -5,7 +5,7 @@
  * When a majority is lost for good, one member becomes a new cluster in four durable steps:
  *
  *     1. the new cluster id, together with a flag that the change is unfinished
- *     2. a new term
+ *     2. a new term, and no commit mark
  *     3. a configuration with this member as the only voter
  *     4. the flag is cleared
  *
@@ -18,6 +18,7 @@
 #include "guard/support/testing.h"
 #include "raftlog/storage/group.h"
 #include "wal/disk/data_dir.h"
+#include "wal/log/commit_mark.h"
 
 #include <raftguard/backup.h>
 
@@ -209,6 +210,7 @@ int rguard__survivor_new_cluster(struct rguard_survivor *s, uint64_t cluster)
     }
     rguard_wal_meta_get(s->wal, &term, &vote);
     rv = rguard_wal_meta_set(s->wal, term + 1, s->report.node_id);
+    rv = rv != 0 ? rv : rguard__wal_commit_mark_store(s->wal, (struct rguard_commit_mark){});
     if (rv != 0) {
         return rv;
     }
@@ -221,6 +223,21 @@ int rguard__survivor_new_cluster(struct rguard_survivor *s, uint64_t cluster)
     if (rv == 0) {
         s->member = m;
     }
+    return rv;
+}
+
+int rguard__survivor_drop_database(const char *dir)
+{
+    struct rguard_disk *disk;
+    int rv = rguard__disk_open(dir, "sync", &disk);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = disk->ops->unlink(disk, RGUARD_FILE_DURABLE);
+    if (rv == 0 || rv == -ENOENT) {
+        rv = disk->ops->sync_dir(disk);
+    }
+    disk->ops->destroy(disk);
     return rv;
 }
 

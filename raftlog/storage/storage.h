@@ -624,6 +624,8 @@ int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look,
 /* Makes the member the only voter of a new cluster with id @cluster. If an earlier attempt was
  * interrupted, it is finished under that attempt's id. */
 int rguard__survivor_new_cluster(struct rguard_survivor *s, uint64_t cluster);
+/* Gives up the database that belongs to the directory @dir, so that the next start replaces it. */
+int rguard__survivor_drop_database(const char *dir);
 /* Closes the directory, and returns the result of closing its log. */
 int rguard__survivor_close(struct rguard_survivor *s);
 

@@ -7,6 +7,7 @@
 #include "raftlog/protocol/protocol.h"
 #include "raftlog/protocol/replaced.h"
 #include "raftlog/storage/storage.h"
+#include "wal/log/commit_mark.h"
 
 #include <raftguard/backup.h>
 
@@ -26,6 +27,7 @@ enum { CODE_DONE = 0, CODE_FAILED = 1, CODE_UNCONFIRMED = 2, CODE_USAGE = 64 };
 static const char usage[] =
     "usage: rguard-recover DIR [--json]\n"
     "       rguard-recover DIR --new-cluster --accept-data-loss [--addresses ID=HOST:PORT]\n"
+    "                          [--drop-database]\n"
     "       rguard-recover DIR --addresses 1=HOST:PORT,2=HOST:PORT,...\n"
     "\n"
     "For the day on which a majority of a cluster is gone and will not come back. Ask every member "
@@ -41,6 +43,9 @@ static const char usage[] =
     "  --accept-data-loss  writes that only the others had are lost, and writes that were never\n"
     "                      acknowledged may appear; without it --new-cluster says so and does "
     "nothing\n"
+    "  --drop-database     also gives up the engine's database if it has writes that the log "
+    "lacks;\n"
+    "                      the next start rebuilds it from the log\n"
     "  --addresses         for another day, on which all addresses change: give every directory\n"
     "                      the same list of all members. The cluster stays, and nothing is lost.\n"
     "                      With --new-cluster it gives this member alone a new address\n"
@@ -56,8 +61,8 @@ struct args
     bool has_addresses;
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     size_t n_peers;
-    /* These stand for --json, --new-cluster and --accept-data-loss. */
-    bool json, new_cluster, accept;
+    /* These stand for --json, --new-cluster, --accept-data-loss and --drop-database. */
+    bool json, new_cluster, accept, drops_database;
 };
 
 static int complain(const char *what, const char *why, int code)
@@ -85,6 +90,13 @@ static void show(const struct rguard_survivor *s)
     for (unsigned i = 0; i < s->conf.n; i++) {
         const struct raft_server *m = &s->conf.servers[i];
         (void)printf("  member %llu at %s, %s\n", m->id, m->address, role_name(m->role));
+    }
+    const struct rguard_commit_mark mark = rguard__wal_commit_mark(s->wal);
+    if (mark.contradicted_in != 0) {
+        (void)printf("this member knows that entry %" PRIu64
+                     " was committed, which a leader has lacked: the others may have a "
+                     "higher term, and yet not its writes\n",
+                     mark.index);
     }
     if (s->removed) {
         (void)printf(
@@ -117,6 +129,7 @@ static void show_json(const struct rguard_survivor *s)
         {"last_term", json_uint(r->last_term != 0 ? r->last_term : r->base_term)},
         {"last_index", json_uint(r->last_index)}, {"snapshot_index", json_uint(s->snapshot_index)},
         {"returning", json_flag(s->member.returning != 0)}, {"removed", json_flag(s->removed)},
+        {"commit_lost", json_flag(rguard__wal_commit_mark(s->wal).contradicted_in != 0)},
         {"members", members});
     json_print_line(stdout, all);
 }
@@ -183,6 +196,9 @@ static int bootstrap(const struct args *a, struct rguard_survivor *s)
         return complain("random numbers", strerror(errno), CODE_FAILED);
     }
     int rv = rguard__survivor_new_cluster(s, rguard__successor_id(old_cluster(s), id));
+    if (rv == 0 && a->drops_database) {
+        rv = rguard__survivor_drop_database(a->dir);
+    }
     if (rv != 0) {
         return complain(a->dir, rguard_strerror(rv), CODE_FAILED);
     }
@@ -234,6 +250,7 @@ static int parse(int argc, char **argv, struct args *a)
 {
     static const struct option longs[] = {{"new-cluster", no_argument, NULL, 'n'},
                                           {"accept-data-loss", no_argument, NULL, 'a'},
+                                          {"drop-database", no_argument, NULL, 'd'},
                                           {"json", no_argument, NULL, 'j'},
                                           {"help", no_argument, NULL, 'h'},
                                           {"version", no_argument, NULL, 'v'},
@@ -244,6 +261,7 @@ static int parse(int argc, char **argv, struct args *a)
     while ((c = getopt_long(argc, argv, "h", longs, NULL)) != -1) {
         a->new_cluster = a->new_cluster || c == 'n';
         a->accept = a->accept || c == 'a';
+        a->drops_database = a->drops_database || c == 'd';
         a->json = a->json || c == 'j';
         if (c == 'A') {
             a->has_addresses = true;
@@ -269,8 +287,9 @@ static int parse(int argc, char **argv, struct args *a)
     if (a->json && a->new_cluster) {
         return complain("--json", "not together with --new-cluster", CODE_USAGE);
     }
-    if (a->accept && !a->new_cluster) {
-        return complain("--accept-data-loss", "only together with --new-cluster", CODE_USAGE);
+    if ((a->accept || a->drops_database) && !a->new_cluster) {
+        return complain(a->accept ? "--accept-data-loss" : "--drop-database",
+                        "only together with --new-cluster", CODE_USAGE);
     }
     if (a->new_cluster && a->has_addresses && a->n_peers != 1) {
         return complain("--addresses", "with --new-cluster, one ID=HOST:PORT", CODE_USAGE);

@@ -235,6 +235,21 @@ static const struct rguard_trouble rows[] = {
     {"poisoned", LASTS, CRITICAL, "The member has stopped for a bug in its engine.",
      "Fix the engine, and restart the member; its log is intact. To get past a failing entry "
      "without a fix, restart the members with RGUARD_ON_REPEAT=tolerate, and ask again."},
+    {"commit_lost", LASTS, CRITICAL,
+     "The member has stopped, because it has committed writes that the leader lacks.",
+     "Another member has returned on an old copy of its directory, or its disk has lost writes. "
+     "Stop the clients, "
+     "and keep {dir}, which may have the only copy. To go on with its writes, and give up what the "
+     "others have taken since, "
+     "stop all members, and make a new cluster of this one:\n"
+     "  rguard-recover {dir} --new-cluster --accept-data-loss\n"
+     "To give its writes up instead, move {dir} and its database aside, and start it empty."},
+    {"log_behind", LASTS, WARNING, "The member's database has entries that its log has lost.",
+     "Wait for a leader, and start the members that are down. If all members have this, their logs "
+     "were put back from "
+     "old copies. Stop them, move their directories aside, and start the one with the highest "
+     "entry on its database, with "
+     "--founding from-state. The others then start with empty databases."},
     {"no_padding", LASTS, CRITICAL,
      "The member has stopped, because no padding contains an overrun.",
      "No entry is to blame, so none can be rejected. Fix the engine, and restart the member; its "

@@ -104,6 +104,25 @@ class Repair(HostTest):
             self.assertEqual(self.groups_in_log(node), {2})
         self.assertEqual((one.folder / "quarantine-1" / segment(one).name).read_bytes(), damaged)
 
+    def test_a_group_halts_if_an_old_copy_has_elected_a_leader_that_lacks_its_write(self):
+        one, two, three = self.c.nodes
+        self.c.come_to_rest()
+        self.stop(one, three)
+        shutil.copytree(one.folder, "copy")
+        self.start(one)
+        n = self.write(1)
+        self.c.come_to_rest()
+        self.stop(two, one)
+        shutil.rmtree(one.folder)
+        os.rename("copy", one.folder)
+        self.start(one, three)
+        self.c.until("a leader", lambda: any("group 1: leader of" in node.log.read_text() for node in (one, three)))
+        self.start(two)
+        self.await_line(two, "group 1: poisoned: entry")
+        self.stop(two)
+        self.shell(f"rguard-backup save {two.folder}/groups/1 saved")
+        self.assertIn(n.to_bytes(8, "little"), Path("saved").read_bytes())
+
     def lose_a_write_and_the_votes(self, off):
         """Host 1 forgets a write that only host 2 has too. Returns whether hosts 1 and 3 then take another."""
         one, two, three = self.c.nodes
