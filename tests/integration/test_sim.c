@@ -415,6 +415,7 @@ static struct bug bugs[] = {
     {"read_floor", "--profile old_term --seeds 60", SAFETY},
     {"floor_acks", "--profile old_term --seeds 60", SAFETY},
     {"floor_votes", "--profile amnesia --seeds 600", SAFETY},
+    {"commit_mark", "--profile old_copy --seeds 20", SAFETY},
     {"whole", "--profile old_term --seeds 60", SAFETY},
     {"d1", "--profile append --seeds 60", 0}, /* the cures */
     {"d2", "--profile follower --seeds 60", SAFETY},

@@ -82,6 +82,8 @@
 #define SETUP_SLICE_BYTES 32000u
 #define SETUP_CHUNK_BYTES 4000u
 
+#define MARK_LAG (170 * MS) /* The high-water mark waits for 100 ms, and then for the disk. */
+
 #define ELECTION_MS 150u /* This is the election timeout of a run without a setup. */
 
 #include "guard/violation/crash.h"
@@ -98,6 +100,7 @@ typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
 
 #include "engine/engine.h"
 #include "general/general.h"
+#include "general/old_copy.h"
 #include "general/setup.h"
 #include "general/shared.h"
 
@@ -248,6 +251,7 @@ struct node
     bool emptied;     /* The node has lost its durable state at some time. */
     uint64_t had;     /* The log reached this index before such a loss. */
     uint64_t foreign; /* The directory holds this many entries of another cluster, or 0. */
+    struct old_copy old_copy;
 
     /* The following fields serve only runs with a setup. */
     struct victim victim;
@@ -629,6 +633,8 @@ struct world
     bool changing;         /* A membership change is under way. */
     bool lost;             /* More directories were lost than the cluster can tolerate. */
     bool empty_majority;   /* A majority has been empty, and may bootstrap a second cluster. */
+    bool has_old_copy;     /* Some node's log was put back from an old copy. */
+    bool has_forked;       /* That has led to a second history (general/old_copy.h). */
     bool began_without_id; /* The first directories had no cluster id. */
     bool errs;             /* Some node may have applied an entry wrongly. */
     /* The last leader was elected at this time, for this term. */

@@ -53,6 +53,9 @@ void oracle_op(struct op *op)
 {
     struct node *n = op->node;
     struct world *w = n->w;
+    if (w->has_forked) {
+        return;
+    }
     /* A query that has met damage is answered from the state that was rebuilt for it. */
     const bool is_rebuilt = op->kind == OP_GET && w->schedule->setup.is_drawn &&
                             strcmp(guarded_state(n), "rolled_back") == 0;

@@ -307,6 +307,17 @@ static unsigned own_faults(const struct node *n)
            w->damage.strikes + n->sharing.strikes;
 }
 
+/* A log falls behind its database if its volume is put back, or its disk loses synced writes. */
+static unsigned log_losses(const struct node *n)
+{
+    return steps(n->w, STEP_PUT_BACK, n->id) + (n->lied ? disk_faults(n) : 0);
+}
+
+static bool may_have_older_log(const struct node *n)
+{
+    return log_losses(n) > 0;
+}
+
 /* A wrong result on any node can put this node's state in dispute, and a rejection can undo it. */
 static unsigned state_faults(const struct node *n)
 {
@@ -457,6 +468,7 @@ static const struct row
     {RGUARD_END_POLICY_RESTART, peer_has_loaded_wrongly, wrong_loads},
     {RGUARD_END_POLICY_ABORT, peer_has_loaded_wrongly, wrong_loads},
     {RGUARD_END_DATABASE_IN_DOUBT, has_crashed_outside_twice, own_faults},
+    {RGUARD_END_DATABASE_LOGGED, may_have_older_log, log_losses},
     {RGUARD_END_ENGINE_STORAGE, engine_lacks_space, processes},
     {RGUARD_END_SHORTAGE, engine_lacks_space, processes},
 };

@@ -23,6 +23,7 @@
     X(MAYBE_APPLIED, "maybe_applied", "reference/known-limits.md#waiting-for-an-operator")    \
     X(POISONED, "poisoned", "reference/known-limits.md#waiting-for-an-operator")              \
     X(LOST_WRITE, "lost_write", "concepts/guarantees.md#lost-disk-writes")                    \
+    X(OLD_COPY, "old_copy", "concepts/guarantees.md#lost-disk-writes")                        \
     X(NO_MAJORITY, "no_majority", "concepts/guarantees.md#what-needs-an-operator")            \
     X(NO_PEER, "no_peer", "reference/known-limits.md#waiting-for-an-operator")                \
     X(NO_SPACE, "no_space", "reference/known-limits.md#waiting-for-an-operator")              \

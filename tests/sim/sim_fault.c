@@ -589,7 +589,7 @@ void step_do(struct world *w, const struct step *s)
     }
     if (watchdog_step(w, n, s) || bug_step(w, s) || election_step(w, n, s) || damage_step(n, s) ||
         shared_step(w, s) || operator_step(w, n, s) || lasting_step(w, n, s) ||
-        s->kind >= STEP_THEN_REST) {
+        old_copy_step(n, s) || s->kind >= STEP_THEN_REST) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {
@@ -629,7 +629,8 @@ static void end_node_faults(struct node *n)
 
 void world_restart_poisoned(struct world *w)
 {
-    for (unsigned i = 0; i < w->n; i++) {
+    /* A node that has halted for a lost commit would only halt again. */
+    for (unsigned i = 0; i < w->n && !w->has_forked; i++) {
         struct node *n = &w->nodes[i];
         if (node_up(n) && n->raft != NULL && strcmp(guarded_state(n), "poisoned") == 0 &&
             excused(w, EXCUSE_POISONED)) {

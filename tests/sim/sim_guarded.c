@@ -404,6 +404,11 @@ int guarded_boot(struct node *n)
     return rv;
 }
 
+struct node *guarded_running(void)
+{
+    return world->current;
+}
+
 rguard_wal *guarded_log(const struct node *n)
 {
     return replica_of(n)->node.wal;

@@ -19,6 +19,8 @@ struct promise
     uint64_t term, vote;
 };
 
+/* Returns the node that node_enter() is running. */
+struct node *guarded_running(void);
 /* Opens the node's disk, starts the replica, and sets node->raft and node->engine. After a
  * failure node->why has the reason. It runs inside node_enter(). */
 int guarded_boot(struct node *n);

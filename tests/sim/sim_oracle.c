@@ -28,8 +28,7 @@
 
 #define UINT(x) ((unsigned long long)(x))
 
-#define MAX_TERM 100000u    /* A normal run reaches a few dozen terms. */
-#define MARK_LAG (170 * MS) /* The high-water mark waits for 100 ms, and then for the disk. */
+#define MAX_TERM 100000u /* A normal run reaches a few dozen terms. */
 #define ALL_KEYS UINT32_MAX
 
 /* ---- after an event -------------------------------------------------------------------------- */
@@ -78,7 +77,7 @@ void oracle_committed(struct node *n)
         world_fail(w, RUN_SAFETY, "node %u takes back entry %llu, committed up to %llu",
                    (unsigned)n->id, UINT(commit + 1), UINT(n->seen_commit));
     }
-    while (n->seen_commit < commit && !w->over) {
+    while (n->seen_commit < commit && !w->over && !w->has_forked) {
         uint64_t index = ++n->seen_commit;
         const struct raft_entry *e = whole_entry(n, index);
         const struct model_entry *x = model_at(w, index);
@@ -112,7 +111,8 @@ static void check_complete(struct node *n)
     for (uint64_t i = rguard__log_offset(r) + 1; i <= w->model.n; i++) {
         const struct model_entry *x = model_at(w, i);
         const struct raft_entry *e = log_entry(r, i);
-        if (x->committed_in < r->current_term && (e == NULL || e->term != x->term)) {
+        if (x->committed_in < r->current_term && (e == NULL || e->term != x->term) &&
+            !old_copy_forks(w)) {
             world_fail(w, RUN_SAFETY,
                        "node %u leads term %llu without entry %llu, committed in term %llu",
                        (unsigned)n->id, UINT(r->current_term), UINT(i), UINT(x->committed_in));
@@ -193,7 +193,7 @@ static void check_leader(struct node *n)
             w->early = 0;
         }
         check_complete(n);
-    } else if (m->leaders[term] != n->id) {
+    } else if (m->leaders[term] != n->id && !old_copy_forks(w)) {
         world_fail(w, RUN_SAFETY, "nodes %llu and %u both lead term %llu", UINT(m->leaders[term]),
                    (unsigned)n->id, UINT(term));
     }
@@ -549,6 +549,11 @@ static bool bootstraps_second_cluster(struct node *n)
 void oracle_node(struct node *n)
 {
     struct world *w = n->w;
+    old_copy_observe(n);
+    if (w->has_forked) {
+        oracle_promise(n); /* This keeps the node's run_time. */
+        return;
+    }
     lasting_observe(n);
     remedy_observe(n);
     if (n->repair.unjudged && !node_is_repairing(n)) {
@@ -581,6 +586,9 @@ void oracle_node(struct node *n)
         check_configuration(n);
     }
     check_leader(n);
+    if (w->has_forked) {
+        return;
+    }
     oracle_log(n, false);
     check_content(n);
     guarded_check(n);

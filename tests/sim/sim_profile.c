@@ -679,6 +679,20 @@ static void make_reads(struct maker *m)
     }
 }
 
+/* Two members commit entries without the third. One of them returns on an older copy, and meets only the third. */
+static void make_old_copy(struct maker *m)
+{
+    const uint64_t copied = node(m), absent = copied % 3 + 1, witness = absent % 3 + 1;
+    const uint64_t writes = between(m, 300, 900), away = between(m, 300, 1200);
+    put(m, 0, STEP_COPY, copied, 0, 0, 0);
+    put(m, between(m, 0, 50), STEP_STOP, absent, writes, 0, 0);
+    pass(m, writes, writes);
+    put(m, 0, once_in(m, 2) ? STEP_PAUSE : STEP_KILL, witness, away, 0, 0);
+    put(m, 0, STEP_PUT_BACK, copied, BOTH_VOLUMES, between(m, 10, 100), 0);
+    pass(m, away + 100, away + 300);
+    put(m, 0, STEP_KILL, witness, between(m, 10, 100), 0, 0);
+}
+
 static const struct profile
 {
     const char *name, *what;
@@ -704,6 +718,8 @@ static const struct profile
     {"directories", "a member's directory is lost", make_directories, 5},
     {"amnesia", "one of two that have a write forgets it, the other one ends", make_amnesia, 3},
     {"old_term", "a member forgets the term, and meets its old leader", make_old_term, 3},
+    {"old_copy", "a member returns on an old copy, and elects a leader that lacks writes",
+     make_old_copy, 3},
     {"strangers", "a member has another cluster's directory", make_strangers, 5},
     {"lost", "a majority has lost its directories", make_lost, 5},
     {"founding", "nodes miss the founding or the first election", make_founding, 5},

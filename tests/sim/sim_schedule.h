@@ -90,6 +90,10 @@
     /* [node, kind, restart] The node gets the directory of another cluster, which has a */            \
     /* cluster id (0) or none (1). */                                                                  \
     X(FOREIGN, "foreign", 3)                                                                           \
+    /* [node] The node's disk is copied while it runs. */                                              \
+    X(COPY, "copy", 1)                                                                                 \
+    /* [node, enum volume, restart] The node is killed, and returns on that copy. */                   \
+    X(PUT_BACK, "put_back", 3)                                                                         \
     /* [node, restart] An operator cuts the node's damaged log. */                                     \
     X(CUT_LOG, "cut_log", 2)                                                                           \
     /* [bit set of nodes, entries] At time 0, all nodes get directories without a cluster id, */       \

@@ -22,6 +22,8 @@
 
 #define LIVENESS (20 * 1000 * MS)
 #define LOOK     (10 * MS)
+/* A run whose history has forked ends so many election timeouts after its faults. All nodes have met by then. */
+#define AFTER_FORK 10u
 
 void *world_calloc(size_t n, size_t size)
 {
@@ -167,6 +169,8 @@ void world_run_until(struct world *w, vtime end)
         oracle_time_passes(w, e.at - w->now);
         w->now = e.at;
         happen(w, &e);
+        w->over =
+            w->over || (w->has_forked && w->now > w->schedule->end + AFTER_FORK * w->election);
         if (++w->taken > w->most_events) {
             world_fail(w, RUN_CRASH, "it does not end within %llu events",
                        (unsigned long long)w->most_events);
@@ -201,6 +205,10 @@ void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
 {
     va_list args;
     if (w->outcome != RUN_OK || w->why[0] != '\0') {
+        return;
+    }
+    /* The model knows only one of the two histories. */
+    if (w->has_forked && outcome != RUN_CRASH) {
         return;
     }
     if (outcome == RUN_LIVENESS && damage_is_beyond_repair(w)) {
@@ -404,7 +412,7 @@ void world_run(struct world *w, const struct schedule *s, const struct run_optio
     if (!w->over) {
         (s->setup.is_drawn ? progress_run : run_liveness_phase)(w);
     }
-    if (!w->over) {
+    if (!w->over && !w->has_forked) {
         oracle_end(w);
     }
     w->count.drawn = s->setup.is_drawn;

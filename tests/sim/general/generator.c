@@ -587,15 +587,21 @@ static void draw_wrong_pair(struct maker *m)
     }
 }
 
+/* Tells whether a step of @s may cost a member some of its data. */
+static bool has_loss(const struct schedule *s)
+{
+    bool has = false;
+    for (const struct step *x = s->steps; x < s->steps + s->n; x++) {
+        has = has || borrowed[x->kind].family == LOSSES || x->kind == STEP_DISK;
+    }
+    return has;
+}
+
 /* A member returns with a new disk, and the snapshot that it then gets is saved or loaded wrongly. */
 static void draw_wrong_install(struct maker *m)
 {
     struct schedule *s = m->s;
-    bool has_loss = false;
-    for (const struct step *x = s->steps; x < s->steps + s->n; x++) {
-        has_loss = has_loss || borrowed[x->kind].family == LOSSES || x->kind == STEP_DISK;
-    }
-    if (s->nodes < 3 || has_loss || !one_in(m, 12)) {
+    if (s->nodes < 3 || has_loss(s) || !one_in(m, 12)) {
         return;
     }
     const uint64_t id = any_node(m);
@@ -617,6 +623,20 @@ static void draw_save_bug(struct maker *m)
     const uint64_t bug = SAVE_CRASHES + below(m, 2), call = below(m, SAVE_CALLS);
     put(m, at, STEP_SAVE_BUG, who, bug, call);
     put(m, at, STEP_SNAPSHOT, id, 0, 0);
+}
+
+/* A member returns on an old copy of its disk. One volume alone is put back only if no file is linked across the two. */
+static void draw_old_copy(struct maker *m)
+{
+    struct schedule *s = m->s;
+    const bool has_volumes = s->setup.on_disk && (!s->setup.immutable || s->setup.two_volumes);
+    if (s->nodes < 3 || has_loss(s) || !one_in(m, has_volumes ? 3 : 12)) {
+        return;
+    }
+    const vtime copied = some_time(m), put_back = copied + sim_below(&m->random, s->end - copied);
+    const uint64_t id = any_node(m), volume = has_volumes ? below(m, VOLUMES) : BOTH_VOLUMES;
+    put(m, copied, STEP_COPY, id, 0, 0);
+    put(m, put_back, STEP_PUT_BACK, id, volume, m->ms / 10);
 }
 
 void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
@@ -647,6 +667,7 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_wrong_pair(&m);
         draw_wrong_install(&m);
         draw_save_bug(&m);
+        draw_old_copy(&m);
     }
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {
