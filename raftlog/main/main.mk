@@ -42,6 +42,7 @@ $(call program,main-program,tests/integration/main_program.c $(MAIN_SRC),$(MAIN_
 $(call program,troubled-program,tests/integration/troubled_program.c $(MAIN_SRC),-lmicrohttpd)
 $(addprefix $(B)/tests/integration/test_,status readiness advice): | $(B)/bin/troubled-program
 $(addprefix $(B)/tests/integration/test_,main main_monitor point_in_time systemd): | $(B)/bin/main-program
+$(B)/tests/integration/test_status: | $(B)/bin/main-program $(B)/bin/example-tally
 $(call program,concurrent-program,tests/integration/concurrent_program.c $(MAIN_SRC),-lmicrohttpd)
 $(B)/tests/integration/test_concurrent_queries: | $(B)/bin/concurrent-program $(if $(SANITIZE),,$(B)/librguard-heap.so)
 $(call program,stamped-program,tests/integration/stamped_program.c $(MAIN_SRC),-lmicrohttpd)

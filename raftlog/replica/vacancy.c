@@ -114,7 +114,7 @@ struct name
 
 static struct name kept_name(void)
 {
-    struct name n;
+    struct name n = {};
     rguard__snapshot_name(n.text, kept.index, kept.term);
     return n;
 }
@@ -128,7 +128,7 @@ static struct name refused_name(void)
 
 static struct name waiting_name(unsigned number)
 {
-    struct name n;
+    struct name n = {};
     snprintf(n.text, sizeof n.text, RGUARD_PREFIX_QUARANTINE "interrupted-%u", number);
     return n;
 }
@@ -136,7 +136,7 @@ static struct name waiting_name(unsigned number)
 /* This name comes from the copy's bytes, so it can replace only a file with the same ones. */
 static struct name alike_name(struct fingerprint f)
 {
-    struct name n;
+    struct name n = {};
     snprintf(n.text, sizeof n.text, RGUARD_PREFIX_QUARANTINE "database-%" PRIu64 "-%08" PRIx32,
              f.bytes, f.crc);
     return n;
@@ -212,7 +212,7 @@ static bool is_same(struct fingerprint a, struct fingerprint b)
 static int take_patterns(rguard_replica *rep, struct pattern *empty, struct pattern *copy,
                          struct fingerprint *again)
 {
-    struct fingerprint f;
+    struct fingerprint f = {};
     int rv = take_fingerprint(rep, &f, empty);
     for (unsigned i = 0; i < ROUNDS && rv == 0; i++) {
         rv = load_copy(rep);
@@ -252,7 +252,7 @@ static enum finding judge_patterns(const struct pattern *empty, const struct pat
 static int compare(rguard_replica *rep, struct fingerprint saved, enum finding *out)
 {
     const uint64_t digest = rguard__engine_digest(&rep->apply);
-    struct fingerprint f;
+    struct fingerprint f = {};
     int rv = load_empty(rep);
     RGUARD_FP_POINT("raftlog/found.compare", "a state was saved, and the empty one is loaded");
     /* An engine may get its first digest from a load, so 0 shows nothing. Nor does an equal digest: it may be a stored
@@ -292,7 +292,7 @@ static int compare(rguard_replica *rep, struct fingerprint saved, enum finding *
 /* Returns a number for the bytes of the engine's state, or 0 if there is none. */
 static uint64_t hash_of_bytes(rguard_replica *rep)
 {
-    struct fingerprint f;
+    struct fingerprint f = {};
     if (!rguard__engine_saves(&rep->apply.engine) || take_fingerprint(rep, &f, NULL) != 0) {
         return 0;
     }
@@ -339,7 +339,7 @@ static int put_back(rguard_replica *rep, bool by_digest, char *errmsg, size_t ca
  * back. After an error the copy keeps its name, so that the next start goes on. */
 static int judge_copy(rguard_replica *rep, enum finding *out, char *errmsg, size_t cap)
 {
-    struct fingerprint saved;
+    struct fingerprint saved = {};
     int rv = read_fingerprint(rep, &saved);
     if (rv != 0) {
         return fail_to_compare(rv, errmsg, cap);
@@ -459,7 +459,7 @@ static int check_pause(const rguard_replica *rep, char *errmsg, size_t cap)
 /* Tells whether the copy "kept" has just what the engine has. */
 static bool is_copied(rguard_replica *rep)
 {
-    struct fingerprint saved, present;
+    struct fingerprint saved = {}, present = {};
     return rguard__engine_saves(&rep->apply.engine) && read_fingerprint(rep, &saved) == 0 &&
            take_fingerprint(rep, &present, NULL) == 0 && is_same(saved, present);
 }

@@ -13,8 +13,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, NO_WATCHDOG, KvCluster, Node, free_port, member_list, peers, run, until
+from cluster import BIN, NO_WATCHDOG, KvCluster, MainNode, Node, RaftCluster, free_port, member_list, peers, run, until
 from status import StatusTest, Troubled, lengthy, status
+
+
+class Hooked(MainNode):
+    """A node of tests/integration/main_program.c."""
+    program = "main-program"
 
 
 class Verdicts(StatusTest):
@@ -37,6 +42,21 @@ class Verdicts(StatusTest):
         self.assertEqual((self.seen["exit"], self.seen["takes_writes"]), (3, False))
         self.assertNotIn("rguard-member", json.dumps(self.seen), "that command needs a leader")
         self.expect(1, "connection refused", f"rguard-status {leader.address}")
+
+    def test_checks_that_members_do_without_are_one_line_and_no_trouble(self):
+        def lines():
+            return [line for line in run(f"rguard-status {nodes[0].address}")[1].splitlines() if "checked" in line]
+        nodes = RaftCluster(self, kind=MainNode).found().nodes
+        seen = until(lambda: (s := status(nodes[0].address))["exit"] == 0 and s)
+        self.assertEqual(([member["unchecked"] for member in seen["members"].values()], lines()), ([[]] * 3, []))
+
+        nodes = [Hooked(self, id) for id in (1, 2, 3)]
+        for node in nodes:
+            node.start(NO_WATCHDOG, peers(nodes), PROGRAM="no-digest" if node.id > 1 else "")
+        seen = until(lambda: (s := status(nodes[0].address))["exit"] == 0 and s)
+        self.assertEqual(seen["members"][2]["unchecked"], ["digest", "digest_snapshot", "guarded_heap"])
+        self.assertEqual(lines(), ["Not checked: results (no digest) on 2,3; "
+                                   "the content of snapshots (no digest_snapshot); memory (no guarded heap)."])
 
     def test_rguard_kv_has_the_tools_as_commands(self):
         with KvCluster(self).found() as cluster:

@@ -194,6 +194,68 @@ static void print_summary(FILE *to, const struct st_diagnosis *d)
     fprintf(to, ". Working voters: %u of %u.\n", d->working, d->voters);
 }
 
+/* ---- checks that members do without ---------------------------------------------------------- */
+
+static const struct check
+{
+    const char *word, *text;
+} checks[] = {{"digest", "results (no digest)"},
+              {"digest_every", "results (comparisons are off)"},
+              {"digest_snapshot", "the content of snapshots (no digest_snapshot)"},
+              {"guarded_heap", "memory (no guarded heap)"},
+              {"scrub", "files at rest (no scrub)"},
+              {"apply_timeout", "how long apply runs (no timeout)"}};
+
+#define CHECKS (sizeof checks / sizeof *checks)
+
+static bool lacks(const struct st_reply *r, const struct check *c)
+{
+    for (const char *at = r != NULL ? r->unchecked : NULL; at != NULL && *at != '\0';) {
+        const size_t len = strcspn(at, " ");
+        if (len == strlen(c->word) && memcmp(at, c->word, len) == 0) {
+            return true;
+        }
+        at += len + (at[len] != '\0');
+    }
+    return false;
+}
+
+/* Prints one line, unless all members make all checks. It names the members only if some that have answered differ. */
+static void print_unchecked(FILE *to, const struct st_diagnosis *d)
+{
+    bool has_begun = false;
+    for (const struct check *c = checks; c < checks + CHECKS; c++) {
+        char ids[24 * ST_MAX_NODES];
+        struct rguard_text list = {ids, sizeof ids, 0};
+        bool by_all = true;
+        FOR_EACH_MEMBER (m, d) {
+            if (lacks(m->reply, c)) {
+                rguard__text_add(&list, "%s%" PRIu64, list.len > 0 ? "," : "", m->id);
+            } else if (m->reply != NULL && m->reply->unchecked != NULL) {
+                by_all = false;
+            }
+        }
+        if (list.len > 0) {
+            fprintf(to, "%s%s%s%s", has_begun ? "; " : "Not checked: ", c->text,
+                    by_all ? "" : " on ", by_all ? "" : ids);
+            has_begun = true;
+        }
+    }
+    fputs(has_begun ? ".\n" : "", to);
+}
+
+/* Returns null for a node that does not say. */
+static json_object *unchecked_array(const struct st_reply *r)
+{
+    json_object *words = r->unchecked != NULL ? json_array() : NULL;
+    for (const struct check *c = checks; c < checks + CHECKS; c++) {
+        if (lacks(r, c)) {
+            json_append(words, json_text(c->word));
+        }
+    }
+    return words;
+}
+
 /* ---- troubles -------------------------------------------------------------------------------- */
 
 static void remedy(const struct st_options *o, const struct st_diagnosis *d,
@@ -278,6 +340,7 @@ void st_print_table(FILE *to, const struct st_options *o, const struct st_diagno
 {
     print_members(to, d, false);
     print_summary(to, d);
+    print_unchecked(to, d);
     print_findings(to, o, d, false);
     print_findings(to, o, d, true);
 }
@@ -324,7 +387,8 @@ static void add_reported(json_object *member, const struct st_reply *r, bool is_
         {"progress_unit", text_if_any(r->unit)}, {"cannot_reach", unreached},
         {"ready", r->unready != NULL ? json_flag(r->unready[0] == '\0') : NULL},
         {"defaults", number_if(r->defaults, r->defaults != UINT64_MAX)},
-        {"engine_version", number_if(r->engine, r->engine != UINT64_MAX)});
+        {"engine_version", number_if(r->engine, r->engine != UINT64_MAX)},
+        {"unchecked", unchecked_array(r)});
 }
 
 static json_object *member_object(const struct st_member *m)

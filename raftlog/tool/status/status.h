@@ -122,6 +122,8 @@ struct st_reply
     uint64_t defaults, engine;
     /* These options should be the same on all members. The text is NULL if the reply lacks it. */
     const char *common;
+    /* These words name the checks that the node does without. The text is NULL if the reply lacks it. */
+    const char *unchecked;
     uint64_t outdated; /* A leader refuses newer commands because of the member with this id. */
     /* In a tie this is 0 if all the node's snapshots are confirmed. Outside one it is UINT64_MAX. */
     uint64_t unconfirmed;
