@@ -111,6 +111,22 @@ static const struct rguard_trouble rows[] = {
      "that is lost, start it on a new one, with --founding never."},
     {"other_cluster", LASTS, CRITICAL, "A node of another cluster takes this one for a member.",
      TWO_CLUSTERS},
+    {"replaced", LASTS, CRITICAL,
+     "The member serves nobody, because rguard-recover has replaced its cluster.",
+     "Delete nothing: it may have writes that the recovered cluster lacks. Stop it, move {dir} "
+     "aside, and let it "
+     "join that cluster, with --address and --join in place of --peers. If the recovery was only a "
+     "trial, or the "
+     "old cluster is to go on, stop the recovered one instead. Its writes are then lost. Then "
+     "resume the old "
+     "members:\n  {member} resume"},
+    {"mistaken_caller", LASTS, WARNING,
+     "A node with this cluster's id calls the member, but means another address.",
+     "If a copy of the cluster runs, its host names lead here: correct them, and give the copy a "
+     "key of its own. If "
+     "the caller is a member, start this one with the address that the cluster lists for it, and "
+     "with --bind if "
+     "it listens elsewhere."},
     {"old_release", LASTS, CRITICAL, "A member runs a release before 0.9, and is refused.",
      "Upgrade through 0.9, one member at a time. Or stop all members, and then start the new "
      "release on each. Keep every directory as it is. A node that has only just joined can be "
