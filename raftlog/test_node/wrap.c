@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What both kinds of test node do with the author's engine and options before a replica gets them. */
 #include <err.h>
+#include <errno.h>
 #include <raftguard/main.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
 
@@ -43,8 +45,8 @@ struct rguard_engine *rguard__test_wrap(struct rguard_test_node *node, void *use
     if (engine.digest == NULL && node->check == NULL) {
         errx(EX_SOFTWARE, "struct rguard_engine: with verbs, it needs digest()");
     }
-    /* The tools make throwaway clusters. */
-    o->founding = o->founding != RGUARD_FOUNDING_AUTO ? o->founding : RGUARD_FOUNDING_ALL_EMPTY;
+    /* The tools make throwaway clusters. The options stay those of the shipped build. */
+    must(setenv("RGUARD_FOUNDING", "all-empty", 0) == 0 ? 0 : -errno, "the environment");
     o->engine = node->engine = &engine;
     o->policy = o->policy == 0 && engine.n_arenas > 0 ? RGUARD_POLICY_REWIND : o->policy;
     must(rguard__test_add_faults(&engine, node, plant, guilty != NULL ? guilty : ""),

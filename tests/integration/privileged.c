@@ -42,6 +42,7 @@ int main(int argc, char **argv)
                                                    .peers = &self,
                                                    .n_peers = 1,
                                                    .engine = &engine,
+                                                   .founding = RGUARD_FOUNDING_ALL_EMPTY,
                                                    .watch = true,
                                                    .apply_timeout_ms = 1000,
                                                    .log = rguard_log_stderr};

@@ -41,7 +41,8 @@ class Probed(KvNode):
 
     def launch(self, prefix=(), flags="", stderr=None, **env):
         """Starts the node behind the command `prefix`, and waits for nothing."""
-        env |= {"PATH": f"{BIN}:{os.environ['PATH']}", "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock"}
+        env |= {"PATH": f"{BIN}:{os.environ['PATH']}", "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock",
+                "RGUARD_FOUNDING": "all-empty"}
         self.flags = flags
         with self.log.open("w") as log:
             self.process = subprocess.Popen([*prefix, *self.line(ALONE + flags).split()], env=env,

@@ -204,6 +204,8 @@ TEST(founding)
     found("missed_founding_remove", "all_founders", LIVENESS);
     seeds_pass("split_first_vote", 4);
     expect(GREEN, "", "--profile founding --seeds 60");
+    found("restart_ends_command", "found_command", SAFETY);
+    found("restart_ends_command", "command_lapses", SAFETY);
 }
 
 int main(void)

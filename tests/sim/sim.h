@@ -248,9 +248,10 @@ struct node
     bool unjudged_result;
 
     /* The following fields describe the data directory. */
-    bool emptied;     /* The node has lost its durable state at some time. */
-    uint64_t had;     /* The log reached this index before such a loss. */
-    uint64_t foreign; /* The directory holds this many entries of another cluster, or 0. */
+    uint32_t commanded_in; /* Some node has last taken the command to found during this boot. */
+    bool emptied;          /* The node has lost its durable state at some time. */
+    uint64_t had;          /* The log reached this index before such a loss. */
+    uint64_t foreign;      /* The directory holds this many entries of another cluster, or 0. */
     struct old_copy old_copy;
 
     /* The following fields serve only runs with a setup. */

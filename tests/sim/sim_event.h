@@ -60,6 +60,8 @@
     X(TASK, task)                                                                                \
     /* A client sends node a the request that crashes a thread outside the engine. */            \
     X(BAD_REQUEST, bad_request)                                                                  \
+    /* The operator tells the node to found the cluster. */                                      \
+    X(FOUND, found)                                                                              \
     /* A supervisor asks the node whether it may be stopped. */                                  \
     X(PROBE, probe)
 

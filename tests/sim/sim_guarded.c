@@ -340,7 +340,7 @@ static struct rguard_replica_options options_of(struct node *n, struct guarded *
     if (w->schedule->setup.is_drawn) {
         options_of_setup(n, &options);
     }
-    if (options.founding == RGUARD_FOUNDING_AUTO) {
+    if (options.founding == RGUARD_FOUNDING_AUTO && !w->schedule->setup.by_command) {
         options.founding = RGUARD_FOUNDING_ALL_EMPTY;
     }
     return options;

@@ -380,6 +380,7 @@ void guarded_check(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     n->on_probation = rep->node.state.recovery != RGUARD_LADDER_SERVING;
+    found_check(n);
     check_handover(n);
     check_rewind(n);
     check_stored(n);

@@ -355,6 +355,7 @@ void node_boot(struct node *n)
         return;
     }
     n->boot_failures = 0;
+    found_boot(n);
     oracle_boot(n);
     if (node_up(n)) {
         oracle_node(n);

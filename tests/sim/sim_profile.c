@@ -509,6 +509,7 @@ static void make_founding(struct maker *m)
     }
     const uint64_t id = node(m), restart = between(m, 5, 100), which = between(m, 0, 3);
     schedule_choose_options(m->s);
+    m->s->setup.by_command = sim_fork(m->s->seed, 189) % 2 == 0;
     if (m->s->setup.founding != RGUARD_FOUNDING_MAJORITY) {
         put(m, 0,
             which < 2    ? STEP_EMPTY

@@ -63,12 +63,13 @@ static void keep_memory(void)
     free(all);
 }
 
-/* Drops all variables but RGUARD_*, because each RGUARD_TEST_OFF() searches the environment. */
+/* Drops all variables but RGUARD_*, because each RGUARD_TEST_OFF() searches the environment. A run
+ * must not depend on RGUARD_FOUNDING either. */
 static void shorten_environment(void)
 {
     char **kept = environ;
     for (char **v = environ; *v != NULL; v++) {
-        if (strncmp(*v, "RGUARD_", 7) == 0) {
+        if (strncmp(*v, "RGUARD_", 7) == 0 && strncmp(*v, "RGUARD_FOUNDING=", 16) != 0) {
             *kept++ = *v;
         }
     }

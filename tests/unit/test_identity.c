@@ -681,6 +681,8 @@ TEST_WITH(test_who_asks, setup, teardown)
     assert_false(rguard__bootstrap_must_ask(&rep->peers));
     switch_on();
     rep->node.opt.n_peers = 1;
+    assert_true(rguard__bootstrap_must_ask(&rep->peers));
+    rep->node.opt.founding = RGUARD_FOUNDING_ALL_EMPTY;
     assert_false(rguard__bootstrap_must_ask(&rep->peers));
     rep->node.opt.founding = RGUARD_FOUNDING_NEVER;
     assert_true(rguard__bootstrap_must_ask(&rep->peers));

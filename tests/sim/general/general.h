@@ -10,6 +10,7 @@
  *     costs.c       derives the callers' rate, and the bounds of the progress phase
  *     damage.c      damages an engine's state, and judges a state that is wrong
  *     operator.c    mistypes, corrects, restarts and replaces, as the manual says
+ *     found.c       gives the command that founds the cluster, and judges who obeys it
  *     lasting.c     has the faults that stay for good, and says who must serve despite them
  *     limits.c      says which stated limits explain a missed bound
  *     progress.c    runs the progress phase
@@ -156,6 +157,13 @@ void damage_before_checkpoint(struct node *n);
 bool damage_awaits_scrub(const struct node *n);
 /* Returns true if some fault may show only now, or later: damage, a bug, or a request to re-sync. */
 bool damage_may_be_latent(const struct world *w);
+
+/* ---- found.c --------------------------------------------------------------------------------- */
+
+/* Plans the first command to found for the process of @n, which has just started. */
+void found_boot(struct node *n);
+/* Fails the run if @n has bootstrapped by default, although no command was given while its process ran. */
+void found_check(struct node *n);
 
 /* ---- operator.c ------------------------------------------------------------------------------ */
 

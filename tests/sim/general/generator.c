@@ -639,6 +639,18 @@ static void draw_old_copy(struct maker *m)
     put(m, put_back, STEP_PUT_BACK, id, volume, m->ms / 10);
 }
 
+/* In half of the seeds the nodes wait for the command to found. In half of those, some are killed around it. */
+static void draw_command(struct maker *m, bool faults)
+{
+    m->s->setup.by_command = one_in(m, 2);
+    for (unsigned left = faults && m->s->setup.by_command && one_in(m, 2) ? 1 + below(m, 3) : 0;
+         left > 0; left--) {
+        const vtime at = below(m, m->ms) * MS;
+        const uint64_t id = any_node(m);
+        put(m, at, STEP_KILL, id, 1 + below(m, m->ms / 2), 0);
+    }
+}
+
 void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 80)};
@@ -669,6 +681,7 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_save_bug(&m);
         draw_old_copy(&m);
     }
+    draw_command(&m, faults);
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {
         step->at = MIN(step->at, s->end);

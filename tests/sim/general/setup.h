@@ -59,6 +59,8 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(loses_every, 100) /* Until the faults end, each entry with this factor loses a write. */     \
     /* ---- the program */                                                                         \
     X(callbacks, 1) /* It sets options.announce, and the callbacks for events. */                  \
+    X(by_command,                                                                                  \
+      1) /* An operator founds its cluster. Otherwise the default stands for all-empty. */         \
     /* ---- what differs from rguard_main(), up to the end of this list */                         \
     X(proposes, 1)  /* It has no service, and calls rguard_propose(). */                           \
     X(meanwhile, 1) /* Without a service, it sets RGUARD_ENGINE_LOAD_MEANWHILE. */                 \

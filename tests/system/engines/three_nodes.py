@@ -57,7 +57,8 @@ class Supervised(Cluster):  # type: ignore[misc]
     def __init__(self, program: Path, env: dict[str, str], flags: str, off: Switches = ("", "", "")) -> None:
         super().__init__()
         self.program, self.flags, self.off = program, flags.split(), off
-        self.env = {name: value for name, value in os.environ.items() if name == "LD_LIBRARY_PATH"} | env
+        kept = "LD_LIBRARY_PATH", "RGUARD_FOUNDING"
+        self.env = {name: value for name, value in os.environ.items() if name in kept} | env
         self.turns = itertools.count()
         self.supervisor_lock = threading.Lock()  # The supervisor starts no process while another thread holds this.
 

@@ -5,6 +5,7 @@
 # each, runs a cluster whose nodes have different disks and back ends, and the unit tests that it was given.
 /bin/busybox --install -s /bin
 export PATH=/bin:/sbin:/usr/bin:/usr/sbin:/test/bin RGUARD_TESTING_BIN=/test/bin CMOCKA_MESSAGE_OUTPUT=TAP
+export RGUARD_FOUNDING=all-empty
 passed=0 failed=0 skipped=0
 mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; mount -t tmpfs tmp /tmp
 mkdir /dev/pts /dev/shm; mount -t devpts pts /dev/pts; mount -t tmpfs shm /dev/shm
