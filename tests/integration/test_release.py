@@ -670,6 +670,16 @@ class DataOf09(Fixtures):
             cluster.kill()
         self.assertFalse(cluster.nodes[0].files("contradicted-*", "quarantine-*"))
 
+    def test_members_that_have_met_their_successor(self):
+        """The first member is that successor, and stays down. The third has been resumed."""
+        self.unpack("replaced")
+        cluster = self.place(RaftCluster(self, kind=MainNode), 90)
+        _, replaced, resumed = cluster.nodes
+        cluster.start(replaced, resumed)
+        self.assertEqual(replaced.get("/ready"), (503, "replaced\n"))
+        self.expect(0, "^member 2 resumes.*\nresume: done", f"rguard-member {replaced.address} resume")
+        until(lambda: resumed.send("?") == "55", "the old sum")
+
     def times_go_on(self, directory):
         """The first command has no time, the second is in the snapshot, and the third in the log."""
         node, keys, time = self.rocksdb_node("rocksdb-ledger", 72), "OK a=1 b=2 c=3", 1799513867612

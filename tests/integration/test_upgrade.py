@@ -3,7 +3,7 @@
 import re
 import shutil
 
-from cluster import ClusterTest, KvCluster, libraft, until
+from cluster import ClusterTest, KvCluster, libraft, peers, run, until
 
 OLD = "0.9"
 NO_ID = "0" * 16
@@ -122,6 +122,37 @@ class InMemory(ClusterTest):
             for node in cluster.nodes:
                 self.arm(node, "kv/apply", "off")
         cluster.check()
+
+
+class TwoClusters(ClusterTest):
+    def test_a_successor_on_the_old_release_stops_the_lost_members(self):
+        """The third runs 0.9 too. That knows of no successor, but finds no majority."""
+        cluster = KvCluster(self, version=OLD).found()
+        survivor, upgraded, old = cluster.nodes
+        cluster.kill()
+        self.shell(f"rguard-recover {survivor.dir} --new-cluster --accept-data-loss")
+        cluster.start(survivor, members=peers([survivor]))
+        upgraded.version = None
+        cluster.start(upgraded, old)
+        until(lambda: "replaced" in run(f"rguard-status {upgraded.address}")[1], "the trouble")
+        until(lambda: not old.leads(), "the old cluster to stop")
+        self.assertEqual(old.info()["standing"], "member")
+        survivor.kill()
+        upgraded.stop()
+        self.assertTrue(upgraded.files("replaced-*"))
+        upgraded.version = OLD
+        cluster.start(upgraded)
+        cluster.write()
+        cluster.check()
+
+    def test_the_old_release_sees_the_cluster_of_a_stranger(self):
+        cluster = KvCluster(self).found()
+        cluster.nodes[0].kill()
+        alone = KvCluster(self, version=OLD, size=1)
+        node, = alone.nodes
+        node.address = cluster.nodes[0].address
+        alone.start()
+        until(lambda: "has a cluster and calls this node" in node.log.read_text(), "the stranger's handshake")
 
 
 class OnLmdb(InMemory):
