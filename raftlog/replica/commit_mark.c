@@ -20,16 +20,16 @@ static struct rguard_log_end mark_of(const rguard_replica *rep)
     return (struct rguard_log_end){mark.term, mark.index};
 }
 
+/* Returns the id of the leader of @term if the mark has it, and otherwise 0. */
+static uint64_t leader_in_mark(const rguard_replica *rep, uint64_t term)
+{
+    const struct rguard_commit_mark mark = rguard__wal_commit_mark(rep->node.wal);
+    return term == mark.term ? mark.leader : 0;
+}
+
 bool rguard__entries_conflict(struct rguard_log_end a, struct rguard_log_end b)
 {
     return (a.index <= b.index && a.term > b.term) || (b.index <= a.index && b.term > a.term);
-}
-
-bool rguard__log_has_commit_mark(const rguard_replica *rep)
-{
-    const struct rguard_log_end mark = mark_of(rep);
-    return mark.index <= rguard__snapshot_index(rep->raft) ||
-           rguard__log_term(rep->raft, mark.index) == mark.term;
 }
 
 /* ---- at the start ---------------------------------------------------------------------------- */
@@ -85,21 +85,13 @@ static int refuse_log(const rguard_replica *rep, uint64_t index, char *errmsg, s
         dir, index, dir);
 }
 
-int rguard__commit_mark_start(rguard_replica *rep, char *errmsg, size_t cap)
+/* Makes the position of a database that the log lacks the commit mark, before anything else can happen to either. */
+static int await_log(rguard_replica *rep, struct rguard_log_end database, char *errmsg, size_t cap)
 {
-    struct rguard_commit_mark mark = rguard__wal_commit_mark(rep->node.wal);
-    const struct rguard_log_end database = rguard__durable_position(&rep->apply);
-    if (RGUARD_TEST_OFF("commit_mark")) {
-        return 0;
-    }
-    if (database.term <= FOUNDING_TERM || directory_has(rep, database)) {
-        return directory_has(rep, mark_of(rep)) || can_get_entries(rep)
-                   ? 0
-                   : refuse_log(rep, mark.index, errmsg, cap);
-    }
     if (!can_get_entries(rep)) {
         return refuse_database(rep, database.index, errmsg, cap);
     }
+    struct rguard_commit_mark mark = rguard__wal_commit_mark(rep->node.wal);
     if (database.index > mark.index) {
         mark = (struct rguard_commit_mark){database.index, database.term, 0, mark.contradicted_in};
         const int rv = rguard__wal_commit_mark_store(rep->node.wal, mark);
@@ -108,6 +100,28 @@ int rguard__commit_mark_start(rguard_replica *rep, char *errmsg, size_t cap)
         }
     }
     rguard__durable_is_unlogged(&rep->apply);
+    return 0;
+}
+
+int rguard__commit_mark_start(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    const struct rguard_log_end mark = mark_of(rep),
+                                database = rguard__durable_position(&rep->apply);
+    const bool has_database = database.term > FOUNDING_TERM;
+    if (RGUARD_TEST_OFF("commit_mark")) {
+        return 0;
+    }
+    if (has_database && !directory_has(rep, database)) {
+        return await_log(rep, database, errmsg, cap);
+    }
+    /* The mark on disk lags, and a directory of 0.9 has none. */
+    if (has_database && database.index > mark.index) {
+        rguard__wal_commit_mark_raise(rep->node.wal, database.index, database.term,
+                                      leader_in_mark(rep, database.term));
+    }
+    if (!directory_has(rep, mark_of(rep)) && !can_get_entries(rep)) {
+        return refuse_log(rep, mark.index, errmsg, cap);
+    }
     return 0;
 }
 
@@ -130,9 +144,8 @@ void rguard__commit_mark_resume(rguard_replica *rep)
 /* Returns the id of the leader of @term, from which this node has a committed entry, or 0 if that is not known. */
 static uint64_t leader_of(const rguard_replica *rep, uint64_t term)
 {
-    const struct rguard_commit_mark mark = rguard__wal_commit_mark(rep->node.wal);
-    if (term == mark.term && mark.leader != 0) {
-        return mark.leader;
+    if (leader_in_mark(rep, term) != 0) {
+        return leader_in_mark(rep, term);
     }
     if (term != rguard__term(rep->raft)) {
         return 0;
@@ -168,10 +181,10 @@ static bool contradicts(const rguard_replica *rep, struct rguard_log_end e)
     const uint64_t own = rguard__log_term(rep->raft, e.index);
     /* All entries before a committed one are committed too. */
     if (e.index < mark.index) {
-        return own != 0 && own != e.term && rguard__log_has_commit_mark(rep);
+        return own != 0 && own != e.term && rguard__log_has_commit_mark(&rep->libraft);
     }
     /* The leader has all of this log up to @e, and this log is older than the database. */
-    return own == e.term && !rguard__log_has_commit_mark(rep);
+    return own == e.term && !rguard__log_has_commit_mark(&rep->libraft);
 }
 
 static bool entries_contradict(const rguard_replica *rep, const struct raft_append_entries *a)
@@ -192,10 +205,9 @@ static bool entries_contradict(const rguard_replica *rep, const struct raft_appe
 static uint64_t contradicting_term(const rguard_replica *rep, const struct raft_message *m)
 {
     if (m->type == RAFT_IO_APPEND_ENTRIES) {
-        const struct rguard_commit_mark mark = rguard__wal_commit_mark(rep->node.wal);
-        const uint64_t term = m->append_entries.term;
+        const uint64_t term = m->append_entries.term, leader = leader_in_mark(rep, term);
         /* A member that has forgotten its vote can elect a second leader, whose entries look like the first one's. */
-        const bool is_second = term == mark.term && mark.leader != 0 && m->server_id != mark.leader;
+        const bool is_second = leader != 0 && m->server_id != leader;
         return is_second || entries_contradict(rep, &m->append_entries) ? term : 0;
     }
     const struct raft_install_snapshot *s = &m->install_snapshot;
@@ -218,6 +230,19 @@ static void halt(rguard_replica *rep, uint64_t term)
     rguard__commit_mark_resume(rep);
 }
 
+/* Tells whether the candidate of @v lacks the entry of the mark, and libraft would not refuse it by itself. */
+static bool could_get_wrong_vote(const rguard_replica *rep, const struct raft_request_vote *v)
+{
+    const struct rguard_log_end mark = mark_of(rep),
+                                candidate = {v->last_log_term, v->last_log_index};
+    const uint64_t last = rguard__log_last(rep->raft);
+    if (candidate.index >= mark.index && candidate.term >= mark.term) {
+        return false;
+    }
+    return rguard__log_reaches(candidate,
+                               (struct rguard_log_end){rguard__log_term(rep->raft, last), last});
+}
+
 bool rguard__commit_mark_admits(rguard_replica *rep, const struct raft_message *m)
 {
     const struct rguard_log_end mark = mark_of(rep);
@@ -225,8 +250,7 @@ bool rguard__commit_mark_admits(rguard_replica *rep, const struct raft_message *
         return true;
     }
     if (m->type == RAFT_IO_REQUEST_VOTE) {
-        return m->request_vote.last_log_index >= mark.index &&
-               m->request_vote.last_log_term >= mark.term;
+        return !could_get_wrong_vote(rep, &m->request_vote);
     }
     const uint64_t term = contradicting_term(rep, m);
     /* libraft refuses a leader of an earlier term by itself. */
@@ -235,4 +259,17 @@ bool rguard__commit_mark_admits(rguard_replica *rep, const struct raft_message *
     }
     halt(rep, term);
     return false;
+}
+
+/* Told where the log ends, the leader might send a snapshot from before the mark, which would replace the database
+ * unchecked. So it is first led to the mark, where its term shows whether it has that entry. */
+void rguard__commit_mark_outgoing(const rguard_replica *rep, struct raft_message *m)
+{
+    struct raft_append_entries_result *a = &m->append_entries_result;
+    if (m->type != RAFT_IO_APPEND_ENTRIES_RESULT || !rguard__durable_is_only_copy(&rep->apply)) {
+        return;
+    }
+    if (a->rejected > mark_of(rep).index) {
+        a->last_log_index = MAX(a->last_log_index, mark_of(rep).index);
+    }
 }

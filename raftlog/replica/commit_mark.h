@@ -33,7 +33,15 @@ void rguard__commit_mark_resume(rguard_replica *rep);
 void rguard__commit_mark_step(rguard_replica *rep);
 /* Tells whether libraft may be given the message @m. Halts the replica if @m contradicts the mark. */
 bool rguard__commit_mark_admits(rguard_replica *rep, const struct raft_message *m);
+/* Lets a rejection in @m make the leader show its entry at the mark, while only the database has that entry. */
+void rguard__commit_mark_outgoing(const rguard_replica *rep, struct raft_message *m);
+
 /* Tells whether libraft's log or snapshot has the entry of the mark. */
-bool rguard__log_has_commit_mark(const rguard_replica *rep);
+static inline bool rguard__log_has_commit_mark(const struct rguard_libraft *lr)
+{
+    const struct rguard_commit_mark mark = rguard__wal_commit_mark(lr->node->wal);
+    return mark.index <= rguard__snapshot_index(lr->raft) ||
+           rguard__log_term(lr->raft, mark.index) == mark.term;
+}
 
 #endif

@@ -347,6 +347,10 @@ static void commit_kept_state(rguard_replica *rep, struct raft_message *m)
     if (kept > MIN(rguard__stored(rep->raft), a->leader_commit)) {
         return;
     }
+    /* The log of a database that is ahead may have another entry there. */
+    if (rep->apply.durable.wait != RGUARD_DURABLE_IS_LOGGED) {
+        return;
+    }
     /* A message that begins within this log needs no help to commit. */
     if (a->prev_log_index <= rguard__log_last(rep->raft)) {
         return;

@@ -32,6 +32,7 @@ static struct life
     const char *call; /* of the engine, in which @deed is done once */
     void (*deed)(void);
     bool no_rollback;
+    int founding;
 } life;
 
 static uint64_t uncommitted;
@@ -199,6 +200,7 @@ static int live(void)
                                                    .wal_segment_bytes = 1 << 20,
                                                    .max_entry_bytes = 1 << 16,
                                                    .policy = RGUARD_POLICY_REWIND,
+                                                   .founding = life.founding,
                                                    .log = to_log};
     if (rguard_replica_open(&options, &replica, why, sizeof why) != 0 ||
         rguard_replica_read(replica, look, NULL) != RGUARD_ESTATE ||
@@ -286,9 +288,11 @@ TEST_WITH(test_ahead_of_the_log, begin, end)
     shell("cp -a 1 old");
     RUN(0, .writes = 9);
     shell("rm -r 1 && cp -a old 1");
-    RUN(0, .writes = 1);
-    sh_printed("the log does not have that entry");
-    assert_int_equal(db->count, 3);
+    RUN(REFUSED, .writes = 1);
+    sh_printed("--founding from-state");
+    empty_directory();
+    RUN(0, .writes = 1, .founding = RGUARD_FOUNDING_FROM_STATE);
+    assert_int_equal(db->count, 12);
 }
 
 TEST_WITH(test_a_foreign_state_is_left_alone, begin, end)

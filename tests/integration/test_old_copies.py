@@ -4,7 +4,7 @@ import shutil
 import signal
 from pathlib import Path
 
-from cluster import NO_WATCHDOG, RaftCluster, peers, stays, until
+from cluster import RaftCluster, lengthy
 from status import StatusTest
 
 DATABASE = "sum.mdb"
@@ -58,6 +58,7 @@ class OldDirectory(StatusTest):
         cluster.start(witness)
         cluster.check()
 
+    @lengthy
     def test_the_witness_joins_once_it_is_emptied(self):
         cluster, witness, _ = self.fork()
         cluster.start(witness)
@@ -89,13 +90,6 @@ class OldLog(StatusTest):
             self.assertNotIn(node.process.wait(30), (0, -signal.SIGABRT))
         self.assertRegex(node.log.read_text(), "--founding from-state.*--drop-database")
 
-    def found_from(self, node):
-        shutil.move(node.dir, "aside")
-        node.dir.mkdir()
-        shutil.copy(Path("aside") / DATABASE, node.dir)
-        node.start(f"{NO_WATCHDOG} --kind disk --founding from-state", peers([node]))
-        until(lambda: node.info()["digest"] == self.digest, "the database's state")
-
     def test_a_member_keeps_its_database_and_waits_for_the_leader(self):
         cluster = self.lose_logs(3, 1)
         node = cluster.nodes[0]
@@ -109,19 +103,15 @@ class OldLog(StatusTest):
 
     def test_three_members_elect_nobody_and_keep_their_databases(self):
         cluster = self.lose_logs(3, 3)
-        cluster.start()
-        stays(lambda: all(node.info()["role"] != "leader" for node in cluster.nodes), "no leader")
-        cluster.stop()
-        self.found_from(cluster.nodes[0])
-
-    def test_a_sole_voter_refuses_and_can_found_a_cluster_from_its_database(self):
-        cluster = self.lose_logs(1, 1)
-        self.refuses(cluster, cluster.nodes[0])
-        self.found_from(cluster.nodes[0])
+        with self.unchanged(f"cksum */{DATABASE}"):
+            cluster.start()
+            cluster.stays_leaderless()
+            cluster.stop()
 
     def test_a_sole_voter_gives_its_database_up_only_by_a_further_flag(self):
         cluster = self.lose_logs(1, 1)
         node = cluster.nodes[0]
+        self.refuses(cluster, node)
         self.shell(f"rguard-recover {node.dir} {FOR_GOOD}")
         self.refuses(cluster, node)
         self.shell(f"rguard-recover {node.dir} --drop-database", 64, "only together with")

@@ -309,6 +309,9 @@ static void let_time_pass(uint64_t ms)
 TEST_WITH(test_a_commit_mark_is_stored_in_time_once_the_log_is_upgraded, set_up, tear_down)
 {
     stop();
+    sim_disk_free(w.disk);
+    w.disk = sim_disk_new(1);
+    w.segment = 16 * SEGMENT; /* A mark waits while less than half a segment is ready. */
     w.now_ms = 1;
     start();
     let_time_pass(1);

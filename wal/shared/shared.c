@@ -219,10 +219,13 @@ static bool has_room_for_states(const struct rguard_shared *s)
 /* Writes a STATE for each group whose commit mark has risen since its last one. */
 static void write_commit_marks(struct rguard_shared *s)
 {
-    s->shared_log->group_marks_due_ms = 0;
+    rguard_wal *w = s->shared_log;
+    /* The next segment may not be ready yet. */
     if (!has_room_for_states(s)) {
+        w->group_marks_due_ms = rguard__wal_now_ms(w) + RGUARD_COMMIT_MARK_MS;
         return;
     }
+    w->group_marks_due_ms = 0;
     for (size_t i = 0; i < s->n; i++) {
         struct group_log *l = s->groups[i].group;
         if (l->wal.meta.commit.index > l->wal.high_water.committed) {

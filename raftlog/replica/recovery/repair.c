@@ -510,6 +510,10 @@ static bool can_resync(const rguard_replica *rep)
 /* Tells whether the directory is one that may be given up, and has the space for that. */
 static bool may_ask_for_resync(const rguard_replica *rep)
 {
+    /* The leader is known to lack entries that this directory has. */
+    if (rguard__wal_commit_mark(rep->node.wal).contradicted_in != 0) {
+        return false;
+    }
     return !has_no_cluster_id(rep) && has_space_to_repair(rep);
 }
 
