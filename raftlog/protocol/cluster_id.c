@@ -11,7 +11,6 @@
  * never changes. */
 #include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
-#include "raftlog/protocol/replaced.h"
 #include "wal/repair/member.h"
 
 #include <raftguard/crc32c.h>
@@ -198,7 +197,6 @@ int rguard__identity_open(struct rguard_peers *ps)
 {
     ps->node->member.size = sizeof ps->node->member;
     rguard_wal_member_get(ps->node->wal, &ps->node->member);
-    rguard__replaced_load(ps);
     int rv = rguard__floor_load(ps->node);
     return rv != 0 ? rv : rguard__floor_tie(ps->node);
 }

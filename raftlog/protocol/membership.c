@@ -18,7 +18,6 @@
 #include "guard/support/testing.h"
 #include "raftlog/protocol/callee.h"
 #include "raftlog/protocol/protocol.h"
-#include "raftlog/protocol/replaced.h"
 #include "wal/disk/data_dir.h"
 
 #include <errno.h>
@@ -622,7 +621,6 @@ bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
     const uint64_t cluster =
         ps->node->member.cluster != 0 ? ps->node->member.cluster : e->newest.cluster;
     if (cluster != 0 && msg->cluster != cluster) {
-        rguard__replaced_on_reply(ps, from, msg);
         rguard__say_once(ps->node, &e->said_foreign, 1, RGUARD_LOG_ERROR,
                          "node %" PRIu64 " answers for another cluster, %016" PRIx64
                          ", not %016" PRIx64,

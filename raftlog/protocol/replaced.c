@@ -56,12 +56,11 @@ static bool is_ignored(const struct rguard_node *node, uint64_t cluster)
     return cluster == rguard__marker(node, RGUARD_MARKER_RESUMED) || RGUARD_TEST_OFF("replaced");
 }
 
-/* Sets who replaces this member, and tells the other members until each has acknowledged that. */
+/* Sets who replaces this member, which each tick tells the other members until they have acknowledged it. */
 static void announce(struct rguard_peers *ps, uint64_t successor)
 {
     rguard__set_replaced_by(ps->node, successor);
     ps->changed_in = ps->handshakes_sent + 1;
-    rguard__handshake_send(ps, 0, true);
 }
 
 /* Stops serving if @cluster, of which @witness has told, replaces this member's. */

@@ -140,6 +140,7 @@ static void reboot(struct node *n, struct node *other)
     rguard__set_replaced_by(&rep->node, 0);
     (void)rguard__markers_load(&rep->node); /* Some tests have replaced the directory. */
     rguard__identity_open(&rep->peers);
+    rguard__replaced_load(&rep->peers);
     n->boot += 2;
     other->s.net.peers[0].nonce = n->boot;
 }
