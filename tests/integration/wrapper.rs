@@ -60,17 +60,20 @@ fn open(dir: &str, members: u64) -> Result<Service<Counter>, Error> {
     let _ = create_dir(dir);
     let peers: Vec<_> = (1..=members).zip(env::args().skip(1)).collect();
     let (dir, address) = (dir.into(), peers[0].1.clone());
-    Service::open(&Options {
+    let service = Service::open(&Options {
         dir,
         id: 1,
         address,
         peers,
         snapshot_threshold: 2,
         ..Options::default()
-    })
+    })?;
+    let _ = service.found();
+    Ok(service)
 }
 
 fn main() -> Result<(), Error> {
+    env::remove_var("RGUARD_FOUNDING");
     let service = open("alone", 1)?;
     for (command, count) in [("panic", 0), ("overrun", 0), ("", 1), ("", 2)] {
         assert_eq!(service.submit(command.as_bytes(), Duration::MAX)?, count);
@@ -78,11 +81,13 @@ fn main() -> Result<(), Error> {
     assert_eq!(service.submit_versioned(1, b"new", Duration::MAX)?, 2);
     assert!(service.submit_versioned(2, b"new", Duration::MAX).is_err());
     assert!(thread::scope(|s| s.spawn(|| service.query(b"?", Duration::MAX)).join().is_err()));
+    assert!(service.found().unwrap_err().to_string().ends_with("exists already"));
     assert!(open("alone", 1).is_err() && open("a\0b", 1).is_err());
     drop(service);
     assert_eq!(open("alone", 1)?.query(b"", Duration::MAX)?, 2);
 
     let service = open("leaderless", 2)?;
+    assert!(matches!(service.found(), Err(Error::Failed { code: raftguard::EBUSY, .. })));
     let fails = |timeout| matches!(service.submit(b"", timeout), Err(Error::Failed { .. }));
     assert!(fails(Duration::ZERO));
     thread::scope(|s| {
