@@ -193,6 +193,39 @@ TEST_WITH(test_a_group_is_closed_deleted_and_sent_a_snapshot, set_up, tear_down)
     UNTIL(info(m, 2).digest == 20 && info(m, 2).standing == RGUARD_STANDING_MEMBER);
 }
 
+/* Starts the group @g with @m as its only member, and without a founding in the environment. */
+static void open_alone(struct test_node *m, uint64_t g)
+{
+    unsetenv("RGUARD_FOUNDING");
+    open_replica(m, (struct rguard_replica_options){.group = g, .peers = founders, .n_peers = 1});
+    setenv("RGUARD_FOUNDING", "all-empty", 1);
+}
+
+TEST_WITH(test_a_host_is_founded_once, set_up, tear_down)
+{
+    struct test_node *m = &machines[0];
+    open_alone(m, 1);
+    open_alone(m, 2);
+    run_beats(m, 3);
+    assert_int_equal(info(m, 1).standing, RGUARD_STANDING_ASKING);
+    assert_int_equal(rguard_replica_found(m->groups[1].rep, NULL, 0), 0);
+    UNTIL(try_to_set(1, 5) && try_to_set(2, 5));
+    assert_int_equal(rguard_replica_found(m->groups[1].rep, NULL, 0), -EEXIST);
+
+    /* A host of 0.9 has only its groups' entries to show. */
+    const struct rguard_wal_member as_in_0_9 = {.size = sizeof as_in_0_9};
+    assert_int_equal(rguard_wal_member_set(m->host->node.wal, &as_in_0_9), 0);
+    close_host(m);
+    open_host(m);
+    assert_int_equal(rguard_host_delete_group(m->host, 1), 0);
+    assert_int_equal(rguard_host_delete_group(m->host, 2), 0);
+
+    close_host(m);
+    open_host(m);
+    open_alone(m, 1);
+    assert_int_equal(info(m, 1).role, RGUARD_ROLE_LEADER);
+}
+
 TEST_WITH(test_a_group_catches_up_from_the_shared_log, set_up, tear_down)
 {
     struct rguard_wal_record record;
