@@ -37,6 +37,7 @@ static void note_lost_peers(rguard_replica *rep);
 static void forgive_willing_leader(rguard_replica *rep);
 static void give_way_if_replaying(rguard_replica *rep);
 static void give_way_to_better(rguard_replica *rep);
+static void give_way_if_overdue(rguard_replica *rep);
 static bool outpaces(const rguard_replica *rep, uint64_t id, uint64_t may_lack);
 
 void rguard__succession_process(rguard_replica *rep)
@@ -58,6 +59,7 @@ void rguard__succession_process(rguard_replica *rep)
     if (rguard__early_election_process(&rep->peers)) {
         rguard__stall_timeout_grace(rguard__replica_stall_timeout(rep), rguard__now(&rep->node));
     }
+    give_way_if_overdue(rep);
 }
 
 void rguard__succession_tick(rguard_replica *rep)
@@ -72,6 +74,7 @@ void rguard__succession_tick(rguard_replica *rep)
     rguard__follower_catch_up_tick(rep);
     struct rguard_succession *s = &rep->succession;
     s->first_tick_ms = s->ticked_ms == 0 ? rguard__now(&rep->node) : s->first_tick_ms;
+    s->overdue_successor = 0;
     forgive_willing_leader(rep);
     const bool leads = rguard__takes_proposals(rep->raft) &&
                        rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN);
@@ -317,6 +320,7 @@ static const struct advantage
     {RGUARD_HANDOVER_PRIORITY, is_preferred, RGUARD_DELAY_HANDOVER_TO_BETTER,
      "has a higher priority"},
 };
+static const struct advantage *const slow_engine = &advantages[2];
 
 /* Returns the voter with the highest score that has the advantage @a and may get the lead, or 0. Unless
  * priorities decide, those that are waited for the shortest come first. */
@@ -383,6 +387,24 @@ static uint64_t time_engine(rguard_replica *rep)
     return passed_ms;
 }
 
+/* Begins to transfer the lead to @successor, which has the advantage @a. Returns false if that is refused. */
+static bool give_way(rguard_replica *rep, const struct advantage *a, uint64_t successor)
+{
+    struct rguard_succession *s = &rep->succession;
+    struct rguard_peer_state *c = rguard__peer_find(&rep->peers, successor);
+    if (!rguard__transfer_lead(rep, a->reason, successor)) {
+        return false;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_INFO, "member %" PRIu64 " %s, and is ready: handing over",
+                successor, a->text);
+    s->better_ms = s->cut_off_ms = s->overdue_successor = 0;
+    c->doublings = MIN(c->doublings + 1, MOST_DOUBLINGS);
+    s->failed_handovers++;
+    c->handed_over_ms = rguard__now(&rep->node);
+    c->may_yield = true;
+    return true;
+}
+
 static void give_way_to_better(rguard_replica *rep)
 {
     struct rguard_succession *s = &rep->succession;
@@ -413,15 +435,19 @@ static void give_way_to_better(rguard_replica *rep)
     const uint64_t waited_ms = is_cut_off ? s->cut_off_ms : s->better_ms;
     /* A dead link leaves a member without a leader, so only the failures of this term lengthen that wait. */
     const unsigned doublings = is_cut_off ? MIN(c->doublings, s->failed_handovers) : c->doublings;
-    if (waited_ms < rguard__delay_ms(&rep->node, a->delay, doublings) ||
-        !rguard__transfer_lead(rep, a->reason, successor)) {
+    if (waited_ms < rguard__delay_ms(&rep->node, a->delay, doublings)) {
         return;
     }
-    rguard__say(&rep->node, RGUARD_LOG_INFO, "member %" PRIu64 " %s, and is ready: handing over",
-                successor, a->text);
-    s->better_ms = s->cut_off_ms = 0;
-    c->doublings = MIN(c->doublings + 1, MOST_DOUBLINGS);
-    s->failed_handovers++;
-    c->handed_over_ms = now;
-    c->may_yield = true;
+    /* After a long apply the tick comes before most answers, so no majority seems alive. The next may be as late. */
+    if (!give_way(rep, a, successor) && a == slow_engine && now - s->ticked_ms > o->election_ms) {
+        s->overdue_successor = successor;
+    }
+}
+
+static void give_way_if_overdue(rguard_replica *rep)
+{
+    const uint64_t successor = rep->succession.overdue_successor;
+    if (successor != 0 && rguard__may_hand_over(rep, slow_engine->reason, successor)) {
+        (void)give_way(rep, slow_engine, successor);
+    }
 }

@@ -24,6 +24,8 @@ struct rguard_succession
     uint64_t overload_ms;
     /* For this many ms this leader has had a follower that would be a better leader. */
     uint64_t better_ms;
+    /* The last tick could not hand over to this member, since the leader had yet to read its peers' answers; or 0. */
+    uint64_t overdue_successor;
     /* For this many ms a voter that hears more members than this leader has been ready to lead. The count
      * only pauses while that voter is busy, because the dead link is still there. */
     uint64_t cut_off_ms;
