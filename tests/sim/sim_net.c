@@ -319,12 +319,13 @@ static bool lacks_hello(struct world *w, uint64_t from, uint64_t to)
     return x->up && !x->cut && x->nonce == 0;
 }
 
-/* One lost HELLO shows at the sender's next frame. A replica may send none to a peer that it has not heard. */
+/* TCP loses no HELLO on a connection that lasts. Here that shows only at the sender's next frame, and a replica may
+ * send none to a peer that it has not heard. */
 void net_reset_stalled(struct world *w)
 {
     for (uint64_t from = 1; from <= w->n; from++) {
         for (uint64_t to = 1; to <= w->n; to++) {
-            if (lacks_hello(w, from, to) && lacks_hello(w, to, from)) {
+            if (lacks_hello(w, from, to)) {
                 net_reset(w, from, to);
             }
         }
