@@ -73,7 +73,9 @@ static const char *obstacle(const struct rguard_peers *ps, const struct rguard_p
     if (c->handshake.first.never_founds) {
         return "has founding set to never";
     }
-    return rguard__first_members_are_own(ps, c) ? NULL : "was given another list of peers";
+    return rguard__first_members_are_own(ps, c)
+               ? NULL
+               : "was given another list of peers; start all with the same one";
 }
 
 int rguard__command_check(const struct rguard_peers *ps, char *errmsg, size_t cap)

@@ -64,14 +64,15 @@ static bool can_get_entries(const rguard_replica *rep)
 static int refuse_database(const rguard_replica *rep, uint64_t index, char *errmsg, size_t cap)
 {
     const char *dir = rep->node.opt.dir;
-    return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
-                        "the engine's database has entry %" PRIu64
-                        ", which the log in %s lacks, and there is no other voter; "
-                        "both are left as they are. To keep those writes, start with an empty "
-                        "directory, this database and "
-                        "--founding from-state. To give them up: rguard-recover %s --new-cluster "
-                        "--accept-data-loss --drop-database",
-                        index, dir, dir);
+    return rguard__fail(
+        errmsg, cap, RGUARD_EREFUSED,
+        "the engine's database has entry %" PRIu64
+        ", which the log in %s lacks, and there is no other voter; "
+        "both are left as they are. To keep those writes, start with --founding from-state "
+        "and a new directory, into which you copy only the database, if it lies there. To give "
+        "them up: rguard-recover %s --new-cluster "
+        "--accept-data-loss --drop-database",
+        index, dir, dir);
 }
 
 static int refuse_log(const rguard_replica *rep, uint64_t index, char *errmsg, size_t cap)

@@ -257,7 +257,8 @@ static int compare(rguard_replica *rep, struct fingerprint saved, enum finding *
     RGUARD_FP_POINT("raftlog/found.compare", "a state was saved, and the empty one is loaded");
     /* An engine may get its first digest from a load, so 0 shows nothing. Nor does an equal digest: it may be a stored
      * one, which another program's writes have not changed. */
-    if (rv == 0 && digest != 0 && digest != rguard__engine_digest(&rep->apply)) {
+    const uint64_t empty_digest = rv == 0 ? rguard__engine_digest(&rep->apply) : 0;
+    if (rv == 0 && digest != 0 && digest != empty_digest) {
         *out = HAS_OTHER_DIGEST;
         return 0;
     }
@@ -282,7 +283,9 @@ static int compare(rguard_replica *rep, struct fingerprint saved, enum finding *
     struct pattern copy = {.places = places + f.bytes, .len = f.bytes};
     struct fingerprint again = {};
     rv = take_patterns(rep, &empty, &copy, &again);
-    *out = judge_patterns(&empty, &copy, saved, again, rep->apply.engine.digest != NULL);
+    /* A digest that only a load has brought was not compared, and so speaks for nothing. */
+    const bool has_digest = rep->apply.engine.digest != NULL && digest == empty_digest;
+    *out = judge_patterns(&empty, &copy, saved, again, has_digest);
     free(places);
     return rv;
 }

@@ -202,6 +202,10 @@ static int bootstrap(const struct args *a, struct rguard_survivor *s)
     if (rv != 0) {
         return complain(a->dir, rguard_strerror(rv), CODE_FAILED);
     }
+    if (a->drops_database) {
+        (void)printf(
+            "the engine's database is given up: the next start rebuilds it from the log\n");
+    }
     (void)printf(
         "now cluster %016" PRIx64
         ", of this node alone. Start it; then let the others join, each with "

@@ -193,6 +193,14 @@ class Hosts(ClusterTest):
         shutil.rmtree("3")
         self.start(self.hosts, 3)
         until(lambda: all(map(self.works, (1, 2, 3))))
+        # They lose their volumes in turn, so each meets a founded host. The first two have seen the groups' data.
+        for some in self.hosts[:2], self.hosts[2:]:
+            Cluster(some).kill()
+            for host in some:
+                shutil.rmtree(str(host.id))
+            self.start(some, 3)
+            stays(lambda: not self.works(1), "no group", 1)
+        until(lambda: "group 1: this group has had data" in self.hosts[0].log.read_text())
         Cluster(self.hosts).kill()
         for host in self.hosts:
             shutil.rmtree(str(host.id))

@@ -4,7 +4,7 @@ import shutil
 import signal
 from pathlib import Path
 
-from cluster import RaftCluster, lengthy
+from cluster import RaftCluster, lengthy, until
 from status import StatusTest
 
 DATABASE = "sum.mdb"
@@ -108,6 +108,16 @@ class OldLog(StatusTest):
             cluster.stays_leaderless()
             cluster.stop()
 
+    def test_a_sole_voter_founds_a_cluster_from_its_database(self):
+        cluster = self.lose_logs(1, 1)
+        node = cluster.nodes[0]
+        self.refuses(cluster, node)
+        node.dir.rename("aside")
+        node.dir.mkdir()
+        shutil.copy(Path("aside") / DATABASE, node.dir)
+        cluster.start(node, flags="--founding from-state")
+        until(lambda: node.info()["digest"] == self.digest, "the database's state")
+
     def test_a_sole_voter_gives_its_database_up_only_by_a_further_flag(self):
         cluster = self.lose_logs(1, 1)
         node = cluster.nodes[0]
@@ -115,7 +125,7 @@ class OldLog(StatusTest):
         self.shell(f"rguard-recover {node.dir} {FOR_GOOD}")
         self.refuses(cluster, node)
         self.shell(f"rguard-recover {node.dir} --drop-database", 64, "only together with")
-        self.shell(f"rguard-recover {node.dir} {FOR_GOOD} --drop-database")
+        self.shell(f"rguard-recover {node.dir} {FOR_GOOD} --drop-database", 0, "database is given up")
         cluster.start(node)
         cluster.settle()
         self.assertNotEqual(node.info()["digest"], self.digest)
