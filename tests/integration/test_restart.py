@@ -38,9 +38,10 @@ def program(flags=""):
     """Builds the engine with `flags`. The library is never built with them."""
     libraries = re.findall(r"(?<!\S)-(?:l|L|Wl,)\S+", (BUILD / "link.flags").read_text())
     out = SCRATCH / f"engine{len(flags)}"
-    subprocess.run(["c++", *flags.split(), compiled("cc", "buggy_engine.c", flags),
-                    compiled("cc", "front_end.c", flags), compiled("c++", "buggy_engine_cpp.cpp"),
-                    BUILD / "libraftguard.a", *libraries, "-o", out], check=True)
+    # The flags come last, so that a build id among them takes the place of the library's.
+    subprocess.run(["c++", compiled("cc", "buggy_engine.c", flags), compiled("cc", "front_end.c", flags),
+                    compiled("c++", "buggy_engine_cpp.cpp"), BUILD / "libraftguard.a", *libraries, *flags.split(),
+                    "-o", out], check=True)
     return out
 
 
