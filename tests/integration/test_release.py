@@ -287,6 +287,7 @@ class Data(Fixtures):
         self.groups_go_on("4e176879-groups", "127.20.1.34")
         self.groups_go_on("61fd5466-groups", "127.20.1.43")
         self.groups_go_on("d7fe89e8-groups", "127.20.1.62")
+        self.groups_go_on("commit-marks", "127.20.1.93")
 
     def groups_go_on(self, fixture, host):
         """Group g has added up 1 to 15 g. Each start adds 1000 to every group, as soon as it has a leader."""
