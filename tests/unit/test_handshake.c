@@ -879,7 +879,9 @@ TEST_WITH(test_drawn_meetings_stop_a_member_until_it_is_resumed, setup, teardown
             const bool resumes = e.by != 0 && !is_full;
             assert_int_equal(rguard__replaced_resume(&rep->peers, said, sizeof said) == 0,
                              e.by == 0 || resumes);
-            e = resumes ? (struct expected){.ignoring = e.by} : e;
+            if (resumes) {
+                e = (struct expected){.ignoring = e.by};
+            }
         } else if (what == 1) {
             rep->node.disk->ops = real;
             reboot(n, &p->b);
