@@ -58,6 +58,13 @@ def free_host() -> str:
     return host
 
 
+def waited_for_processor(pid: int) -> float:
+    """The main thread has been runnable for so many seconds without running. Not every kernel counts them."""
+    with contextlib.suppress(FileNotFoundError):
+        return int(Path(f"/proc/{pid}/schedstat").read_text().split()[1]) / 1e9
+    return 0
+
+
 class Member:
     def __init__(self, n: int, command: list[str], failpoints: str, folder: Path, host: str, times: Times) -> None:
         self.n, self.times, self.address = n, times, (host, CLIENT_PORT + n)
@@ -82,6 +89,7 @@ class Member:
         self.status: int | None = None  # The last process has ended with this status.
         self.started_at: list[float] = []  # The program has started at these times, in place or not.
         self.longest_poll = 0.0  # This shows whether the tool itself has had to wait for a processor.
+        self.starved = 0.0  # It has waited so long for a processor while its watchdog ran out.
         self.planned_starts = self.timeouts = 0
 
     def __str__(self) -> str:
@@ -152,6 +160,7 @@ class Member:
         The program had been started so many times before."""
         limit, is_ready, is_backing_off = self.times.apply_timeout, False, True
         fed_at, kill_at = time.monotonic(), math.inf
+        waited_until_fed, timeouts = 0.0, self.timeouts
         while True:
             now, counted = time.monotonic(), self.shared.starts
             with contextlib.suppress(BlockingIOError):
@@ -165,6 +174,11 @@ class Member:
             if counted != len(self.started_at):
                 self.started_at += [now] * (counted - len(self.started_at))
                 is_backing_off, fed_at = True, now
+            # The kernel counts a wait once it is over, which may be after the timeout.
+            if self.timeouts != timeouts:
+                self.starved = max(self.starved, waited_for_processor(pid) - waited_until_fed)
+            elif fed_at == now:
+                waited_until_fed = waited_for_processor(pid)
             if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) or now >= kill_at:
                 return
             if is_backing_off and self.shared.faulty_start == len(self.started_at) > starts:

@@ -91,9 +91,14 @@ class Trial:
         return max(member.longest_poll for member in self.members)
 
     @property
+    def longest_wait(self) -> float:
+        """A member may starve while the tool, which needs little, goes on."""
+        return max(self.stall, *(member.starved for member in self.members))
+
+    @property
     def has_stalled(self) -> bool:
         """That wait was so long that no time can be judged."""
-        return self.stall > self.times.watchdog / 2
+        return self.longest_wait > self.times.watchdog / 2
 
     async def found(self) -> None:
         since = time.monotonic()

@@ -85,5 +85,6 @@ def judge(trial: Trial, known: list[KnownFailure], is_timed: bool) -> Verdict:
         else:
             verdict.findings.append(finding)
     if verdict.findings and trial.has_stalled:
-        verdict.findings.append(Finding("?", f"the tool itself stalled for {trial.stall:.1f} s, so try fewer --jobs"))
+        waited = f"the tool or a member waited {trial.longest_wait:.1f} s for a processor"
+        verdict.findings.append(Finding("?", f"{waited}, so try fewer --jobs"))
     return verdict

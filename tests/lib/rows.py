@@ -158,7 +158,7 @@ class Outcome:
     broken: str  # These are the letters of the rules that were broken. A failed hook or column has "!".
     remark: str  # This has the time, and names known failures and excuses.
     story: str
-    is_void: bool  # The row has failed while the harness itself had stalled, and by no rule about data.
+    is_void: bool  # The row has failed while the harness or a member had no processor, and by no rule about data.
 
 
 async def run(row: Row) -> Outcome:
