@@ -115,8 +115,12 @@ class Repair(HostTest):
         self.stop(two, one)
         shutil.rmtree(one.folder)
         os.rename("copy", one.folder)
-        self.start(one, three)
-        self.c.until("leaders", lambda: sum(info.led for info in self.c.infos()) == GROUPS)
+        # Split votes may have raised the term of host 2. With the higher one it would lead, and have no reason to halt.
+        for left in reversed(range(8)):
+            self.start(one, three)
+            self.c.until("leaders", lambda: sum(info.led for info in self.c.infos()) == GROUPS)
+            if left:
+                self.stop(one, three)
         self.start(two)
         self.await_line(two, "group 1: poisoned: entry")
         self.stop(two)
