@@ -236,7 +236,12 @@ class Arguments(StatusTest):
         node = Troubled(self).start(NO_WATCHDOG + "--dir it's\x1b[2J$(é)", DEADLINE_MS="100")
         self.healthy([node])
         self.arm(node, "wal/append", "errno(ENOSPC)")
-        node.send("1")
+
+        def has_met_the_disk():
+            node.send("1")  # On a busy machine, a write may pass its deadline before it reaches the log.
+            return any(trouble["code"] == "disk_full" for trouble in status(node.address)["troubles"])
+
+        until(has_met_the_disk, "disk_full")
         self.named("disk_full", node, node.address)
         self.assertIn(r"'it'\''s\x1b[2J$(é)'", run(f"rguard-status --timeout 20 {node.address}")[1])
         self.expect(1, "no groups", f"rguard-status --timeout 20 --group 1 {node.address}")
