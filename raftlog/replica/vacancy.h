@@ -5,7 +5,7 @@
 
 #include "raftlog/replica/replica.h"
 
-/* A copy of that state is a snapshot with this term, which no entry has. */
+/* The safety copy of a database is a snapshot with this term, which no entry has. */
 #define RGUARD_COPY_TERM 0u
 
 /* A directory has these copies. @newest_waiting is a number, or 0 for none. */
@@ -15,7 +15,7 @@ struct rguard_copies
     unsigned newest_waiting;
 };
 
-/* Tells whether an earlier start has left a copy that it has not judged. */
+/* Tells whether an earlier start copied the database, and ended before it knew whether that was empty. */
 static inline bool rguard__is_interrupted(struct rguard_copies c)
 {
     return c.has_kept || c.newest_waiting != 0;

@@ -32,7 +32,7 @@ int rguard__wal_commit_mark_store(rguard_wal *w, struct rguard_commit_mark mark)
 bool rguard__wal_commit_mark_is_volatile(const rguard_wal *w);
 /* Lets the groups of @shared_log store their commit marks. Release 0.9 then refuses that log. */
 int rguard__wal_upgrade_shared_log(rguard_wal *shared_log);
-/* Does so for the shared log that holds the group log @w. */
+/* Upgrades the shared log that holds the group log @w, so that it stores commit marks. */
 int rguard__wal_commit_mark_persist(rguard_wal *w);
 
 #endif
