@@ -48,7 +48,7 @@ enum {
     RGUARD_FRAME_LEADER_GONE = 60,   /* protocol/early_election.c */
     RGUARD_FRAME_FAULT_MESSAGE = 46, /* protocol/fault_message.h */
     RGUARD_FRAME_TURN = 54,          /* replica/snapshot/turn.c */
-    RGUARD_FRAME_FETCH_STATE = 61,   /* replica/snapshot/fetch_state.c */
+    RGUARD_FRAME_FETCH_STATE = 61,   /* protocol/state_request.h */
     RGUARD_FRAME_READY = 43          /* replica/report/readiness.c */
 };
 

@@ -28,18 +28,6 @@
 #define RGUARD_TRANSFER_HEAD 56u
 #define RGUARD_WINDOW_CHUNKS 8u /* A follower buffers this many chunks of an incoming snapshot. */
 
-/* A follower's WANT with one of these round numbers requests no bytes. It is a complaint about the
- * snapshot that the WANT's receiver has sent. */
-/* With this round number, a follower complains that its engine could not load the offered
- * snapshot. */
-#define RGUARD_ROUND_UNLOADABLE (UINT64_MAX - 2)
-/* With this round number, a follower reports that the last snapshot from the WANT's receiver has
- * given it a digest that differs from the majority's. The snapshot is only suspected so far. */
-#define RGUARD_ROUND_DOUBTED (UINT64_MAX - 1)
-/* With this round number, a follower reports that the snapshot from the WANT's receiver is wrong:
- * it led to a wrong digest, and another member's to the right one. */
-#define RGUARD_ROUND_WRONG UINT64_MAX
-
 /* A decoded snapshot message: the leader's OFFER, the follower's WANT, or a PART of the data. */
 struct rguard_transfer
 {

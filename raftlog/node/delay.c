@@ -46,7 +46,7 @@ static const struct
     [RGUARD_DELAY_REBUILD_IF_DISPUTED]      = {TIMEOUTS(5),   UNBOUNDED},
     /* That peer rebuilds its own. Its turn comes between the member's first two, so they do not restart together. */
     [RGUARD_DELAY_REBUILD_IF_BLOCKED]       = {TIMEOUTS(8),   UNBOUNDED},
-    /* A member replays its log to confirm a state for which no peer can vouch. */
+    /* A suspect replays its log once more. */
     [RGUARD_DELAY_REBUILD_TO_CONFIRM]       = {TIMEOUTS(1),   UNBOUNDED},
     /* A member that has given up its state or its files lately waits before it does so again. Its hardware may be
      * bad, and each such remedy is work for its peers. */
@@ -70,9 +70,6 @@ static const struct
     /* A replica that keeps falling behind waits longer, since it has a right state and no load makes it faster. */
     [RGUARD_DELAY_FETCH_IF_BEHIND]          = {TIMEOUTS(4),   TIMEOUTS(256)},
 
-    /* A leader hands over because a follower cannot use its snapshots. The fault may be the follower's, which must
-     * not keep the lead moving. */
-    [RGUARD_DELAY_HANDOVER_AFTER_COMPLAINT] = {TIMEOUTS(4),   TIMEOUTS(4096)},
     /* A leader gives way to a member that has been the better one for so long. Two that take turns at being better
      * must not keep the lead moving either. */
     [RGUARD_DELAY_HANDOVER_TO_BETTER]       = {TIMEOUTS(5),   TIMEOUTS(320)},

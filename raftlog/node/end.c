@@ -84,8 +84,11 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
                                     BY_POLICY, ONCE},
     [RGUARD_END_DISPUTED] = {"its state is disputed, and a blocked member needs it", BY_POLICY,
                              ONCE_AND_LATER},
-    [RGUARD_END_UNCONFIRMED] = {"a blocked member needs its state, which nobody has confirmed",
+    [RGUARD_END_UNCONFIRMED] = {"it has applied an entry that blocks two members, and checks that",
                                 BY_POLICY, ONCE_AND_LATER},
+    [RGUARD_END_REPLAY_FAILED] =
+        {"its replay has failed, so it returns to the state that it has saved", BY_POLICY,
+         ONCE_AND_LATER},
     [RGUARD_END_DIGEST_DIFFERS] = {"content digest differs from a peer's after a rollback",
                                    BY_POLICY, ONCE},
     [RGUARD_END_PEER_FORGOT] = {"nobody leads, and a peer remembers nothing that can be compared",

@@ -30,9 +30,6 @@ bool rguard__needs_confirmation(const struct rguard_peers *ps)
 void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own)
 {
     ps->confirmation = (struct rguard_confirmation){.state = RGUARD_CONFIRMATION_OPEN, .own = own};
-    FOR_EACH_PEER (c, ps) {
-        c->boot.declines_digest = false;
-    }
     rguard__timeout_start(&ps->confirmation.wait, rguard__now(ps->node),
                           (uint64_t)CONFIRM_TIMEOUTS * ps->node->opt.election_ms);
     rguard__digest_query_all(ps, own.index);
@@ -53,21 +50,6 @@ static bool nobody_can(const struct rguard_peers *ps)
     return nobody;
 }
 
-/* A member that is away may have a state, and so has to be waited for. */
-bool rguard__has_only_state(const struct rguard_peers *ps, uint64_t stranded)
-{
-    const struct raft_configuration *members = rguard__members(ps->raft);
-    unsigned others = 0, declining = 0;
-    for (const struct raft_server *s = members->servers; s < members->servers + members->n; s++) {
-        if (s->id != ps->node->opt.id && s->role != RAFT_SPARE) {
-            const struct rguard_peer_state *c = rguard__peer_state(ps, s->id);
-            others++;
-            declining += c != NULL && (c->boot.declines_digest || s->id == stranded);
-        }
-    }
-    return others > 0 && declining == others && !RGUARD_TEST_OFF("only_state");
-}
-
 bool rguard__confirmation_is_too_late(const struct rguard_peers *ps)
 {
     const struct rguard_confirmation *v = &ps->confirmation;
@@ -83,7 +65,7 @@ void rguard__confirmation_tick(struct rguard_peers *ps)
         return;
     }
     if (!rguard__may(ps->node, RGUARD_MAY_TALK) || nobody_can(ps) ||
-        rguard__has_only_state(ps, 0) || rguard__confirmation_is_too_late(ps) ||
+        rguard__confirmation_is_too_late(ps) ||
         !rguard__timeout_runs(&v->wait, rguard__now(ps->node))) {
         v->state = RGUARD_CONFIRMATION_CLOSED;
         return;

@@ -13,8 +13,7 @@
  *     reply   {index, digest, known u64}
  *
  * A peer that has not applied that far replies with its newest digest, and replies again when it
- * has reached the index. A peer that no longer remembers the digest says so. One that can get a state
- * only from another member replies with NO_STATE in `known`.
+ * has reached the index. A peer that no longer remembers the digest says so.
  * Queries may be lost, so they are repeated when RGUARD_TIMER_PROBE fires. */
 #include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
@@ -24,8 +23,6 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <sys/param.h>
-
-#define NO_STATE 2u
 
 static unsigned voters(const struct rguard_peers *ps)
 {
@@ -70,15 +67,6 @@ static void answer(struct rguard_peers *ps, uint64_t peer, uint64_t index)
     p = rguard__put64(p, known ? d->digest : 0);
     rguard__put64(p, known);
     rguard__tell(ps->node, peer, RGUARD_FRAME_DIGEST, body, sizeof body);
-}
-
-void rguard__digest_decline(struct rguard_peers *ps, uint64_t peer, uint64_t index)
-{
-    uint8_t body[24];
-    rguard__put64(rguard__put64(rguard__put64(body, index), 0), NO_STATE);
-    if (rguard__may(ps->node, RGUARD_MAY_TALK)) {
-        rguard__tell(ps->node, peer, RGUARD_FRAME_DIGEST, body, sizeof body);
-    }
 }
 
 /* Returns the last entry that the engine has been given, or has got to again in a reload. */
@@ -162,11 +150,7 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
     if (type == RGUARD_FRAME_DIGEST_ASK) {
         asked(ps, peer, rguard__get64(body));
     }
-    struct rguard_peer_state *c = rguard__peer_state(ps, peer);
-    if (type == RGUARD_FRAME_DIGEST && c != NULL &&
-        rguard__get64(body) == ps->confirmation.own.index) {
-        c->boot.declines_digest = rguard__get64(body + 16) == NO_STATE;
-    }
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     if (type != RGUARD_FRAME_DIGEST || rguard__get64(body + 16) > 1) {
         return false;
     }

@@ -92,9 +92,6 @@ enum rguard_verdict {
 /* Answers a digest query, or decodes a reply into *@heard. Returns true only for a valid reply. */
 bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                           const uint8_t *body, struct rguard_digest_reply *heard);
-/* Tells @peer, which has asked for the digest at @index, that this replica has no state, and cannot make one
- * from its own files. */
-void rguard__digest_decline(struct rguard_peers *ps, uint64_t peer, uint64_t index);
 /* Answers the waiting digest queries whose entries this node has applied by now. */
 void rguard__digest_queries_process(struct rguard_peers *ps);
 /* Asks @peer for its digest at @index. */
@@ -166,9 +163,6 @@ void rguard__confirmation_close(struct rguard_peers *ps);
 /* Tells whether the peers have gone too far beyond the snapshot's entry to remember it, while they
  * would remember the next multiple of digest_every. */
 bool rguard__confirmation_is_too_late(const struct rguard_peers *ps);
-/* Tells whether each other member that is sent entries has said, about the snapshot that waits to be stored,
- * that it has no state and cannot make one. The member @stranded, unless that is 0, need not have said so. */
-bool rguard__has_only_state(const struct rguard_peers *ps, uint64_t stranded);
 /* Returns true if a peer's reply confirms the digest of the snapshot that waits to be stored. */
 bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard);
 

@@ -52,8 +52,6 @@ struct rguard_entry_report
     bool cannot_rebuild;
     /* True if the receiver is to answer with its own report. */
     bool asks;
-    /* True if the receiver is to send a snapshot at @index or later. */
-    bool wants_state;
     /* True if an operator wants the entry rejected, so that a receiver is to stop waiting for a shortage. */
     bool is_for_operator;
 };

@@ -74,6 +74,7 @@ void rguard__catch_up_passed(rguard_replica *rep)
             return;
         }
         if (is_command) {
+            rguard__suspect_before_command(rep, index);
             rguard__snapshot_before_command(rep, index);
         }
         rguard__reload_if_suspect(rep);

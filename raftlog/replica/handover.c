@@ -45,7 +45,6 @@ static const struct row
     [REASON(DISK_STALL)]    = {0,         STEPS_DOWN, "its disk stalls"},
     [REASON(NETWORK_STALL)] = {0,         MAY_STAY, "no majority answers"},
     [REASON(STEPPED_DOWN)]  = {0,         0, "it has stepped down"},
-    [REASON(COMPLAINT)]     = {0,         SENDS_BATCH | STEPS_DOWN, "its snapshots do not load"},
     [REASON(FAILPOINT)]     = {0,         STEPS_DOWN, "a failpoint has fired"},
     [REASON(REPLAYING)]     = {READY,     STEPS_DOWN, "it replays its log"},
     [REASON(SLOW_SNAPSHOT)] = {BY_CHOICE, SENDS_BATCH | STEPS_DOWN | WILLING, "a snapshot is due"},
@@ -119,7 +118,6 @@ static bool is_given_state(const rguard_replica *rep, const struct rguard_peer_s
     const uint64_t patience_ms = (uint64_t)PATIENCE_TIMEOUTS * rep->node.opt.election_ms +
                                  2 * MAX(rep->loads.last_ms, rep->saving.last_ms);
     return c->boot.catch_up.term == rguard__term(rep->raft) &&
-           c->peer != rep->bad_snapshots.at_fault &&
            rguard__now(&rep->node) - c->boot.catch_up.moved_ms < patience_ms;
 }
 
@@ -147,7 +145,6 @@ void rguard__follower_catch_up_tick(rguard_replica *rep)
         if (has < c->sent_snapshot) {
             continue;
         }
-        rguard__follower_has_loaded(&rep->bad_snapshots, c->peer);
         /* A member that has caught up is no longer waited for. Any other makes progress only while its lag shrinks. */
         if (has >= rep->changes.committed_before) {
             f->term = 0;

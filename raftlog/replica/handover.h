@@ -21,7 +21,6 @@ enum rguard_handover_reason {
     RGUARD_HANDOVER_DISK_STALL,    /* The disk does not answer, and the others' do. */
     RGUARD_HANDOVER_NETWORK_STALL, /* No majority answers. */
     RGUARD_HANDOVER_STEPPED_DOWN,  /* libraft has given up the lead, as after a removal. */
-    RGUARD_HANDOVER_COMPLAINT,     /* A follower cannot use this leader's snapshots. */
     RGUARD_HANDOVER_FAILPOINT,     /* A failpoint has asked for it. */
     RGUARD_HANDOVER_REPLAYING,     /* This leader still replays its log. */
     /* The remaining reasons are handovers by choice. */

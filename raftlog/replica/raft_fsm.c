@@ -104,8 +104,9 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
     if (has_record_of_failure(rep, index) || fault_message_bears_on(&rep->fault_messages, index)) {
         return false;
     }
-    /* The pause of a shortage, or a planned snapshot, may have to come before the entry. */
-    if (rep->shortage.index != 0 || rep->unconfirmed.planned != 0) {
+    /* The pause of a shortage, a planned snapshot or the end of a suspect's replay may have to come before the entry. */
+    if (rep->shortage.index != 0 || rep->unconfirmed.planned != 0 ||
+        rep->suspect.compares_at != 0) {
         return false;
     }
     /* Corruption that has spread stops the engine. */
@@ -152,6 +153,7 @@ static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c)
         rguard__engine_goes_on_at(&rep->node, c->index);
     }
     if (rep->node.engine_waits_at == 0) {
+        rguard__suspect_before_command(rep, c->index);
         rguard__snapshot_before_command(rep, c->index);
     }
     rguard__reload_if_suspect(rep);
@@ -326,7 +328,8 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
 {
     rguard__comparisons_abandon(&rep->peers);
     if (rguard__has_started(&rep->node)) {
-        rguard__first_result_drop(rep);
+        rguard__suspect_end(rep);
+        rguard__doubt_clear(&rep->storage);
     }
     rguard__poison_passed(&rep->apply, rep->node.rejections.base);
     rguard__backlog_replaced(&rep->catch_up, &rep->node, next);
@@ -347,7 +350,8 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
     const bool blocks = rguard__in_one_piece(&rep->apply);
     const int refusal = rguard__durable_before_snapshot(&rep->apply);
     if (refusal != 0) {
-        rguard__saving_attempted(&rep->saving, rguard__now(&rep->node), refusal);
+        const uint64_t now = rguard__now(&rep->node);
+        rguard__saving_attempted(&rep->saving, now, now, refusal);
         return refusal;
     }
     const uint64_t began_ms = rguard__now(&rep->node);
@@ -356,7 +360,7 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
     }
     const int rv = rguard__serialise(&rep->apply, rep->storage.compaction.state_bytes, out);
     const uint64_t ms = rguard__now(&rep->node) - began_ms;
-    rguard__saving_attempted(&rep->saving, began_ms, rv);
+    rguard__saving_attempted(&rep->saving, began_ms, began_ms + ms, rv);
     rguard__apply_clock_skip(&rep->catch_up, ms);
     if (blocks) {
         rguard__turn_end(rep, ms, rv);
@@ -419,6 +423,7 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
     int rv = take_state(rep, *bufs);
     if (rv != 0) {
         rguard__snapshot_attempted(&rep->schedule, false);
+        rguard__state_requests_attempted(rep, false);
         raft_free(*bufs);
         return rv;
     }

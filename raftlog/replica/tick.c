@@ -105,6 +105,7 @@ static void tend_state(rguard_replica *rep)
         rguard__ends_passed(&rep->apply.guard.ends, rguard__engine_index(&rep->node, rep->raft));
     }
     rguard__stateless_tick(rep, rguard__receiver_source(rep));
+    rguard__suspect_tick(rep);
     rguard__fetch_tick(rep, rguard__receiver_source(rep));
     rguard__links_verify(rep);
     rguard__database_tick(rep);

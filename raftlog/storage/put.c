@@ -277,7 +277,7 @@ static void drop_older(struct rguard_put *p)
     if (rguard__snapshots_list(d, &l) != 0) {
         return;
     }
-    unsigned tight = tightness(p);
+    unsigned tight = p->retains_if_tight ? 0 : tightness(p);
     tight += p->alone && tight == 0;
     if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
         p->tight = tight;
@@ -395,6 +395,7 @@ static void adopt(struct rguard_storage *st, struct rguard_put *p)
     if (!rguard__snap_may(&st->snaps, s->index, RGUARD_USE_LOAD)) {
         rguard__snap_forget_loads(&st->snaps);
     }
+    rguard__doubt_clear(st);
 }
 
 void rguard__put_promote(struct rguard_storage *st, const struct rguard_put *p,

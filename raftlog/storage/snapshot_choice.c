@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Chooses the snapshot to load, and removes those that must not be loaded.
  *
- * As a rule the newest valid snapshot is loaded. A damaged one is reported, and kept. A replica
- * that has diverged takes the oldest, because the newer ones may hold its error. */
+ * As a rule the newest valid snapshot is loaded. A damaged one is reported, and kept. So are those
+ * against which there is a verdict (verdicts.h). */
 #include "raftlog/storage/snapshot.h"
 
 #include <errno.h>
@@ -78,7 +78,10 @@ int rguard__snapshot_load(struct rguard_storage *st, uint64_t unread, struct raf
     if (*out != NULL && (*out)->index > unread) {
         rguard__snap_judge(&st->snaps, (*out)->index, RGUARD_SNAP_VERIFIED);
     }
-    if (note.why != 0) {
+    /* A doubt is no fault of the file, and the rebuild has been logged. */
+    const bool is_only_doubted =
+        rguard__snap_any(&st->snaps, RGUARD_SNAP_DOUBTED) && rv == 0 && note.why == RGUARD_ECORRUPT;
+    if (note.why != 0 && !is_only_doubted) {
         const bool is_too_new = rguard__snap_any(&st->snaps, RGUARD_SNAP_UNSUPPORTED);
         rguard__say_as(st->node, is_too_new ? "log" : "bad_snapshot", RGUARD_LOG_ERROR,
                        "%s %s, and is kept as it is%s", note.bad,
@@ -123,33 +126,21 @@ uint64_t rguard__snapshot_in_log(const struct rguard_storage *st)
     return log_continues(node, &l.files[0]) ? l.files[0].index : 0;
 }
 
-bool rguard__log_outlives_snapshots(const struct rguard_storage *st, uint64_t below)
+uint64_t rguard__oldest_base(const struct rguard_storage *st)
 {
     struct listing l;
-    bool outlives = rguard__snapshots_list(st->node->disk, &l) == 0;
-    for (int i = 0; outlives && i < l.n; i++) {
-        outlives = l.files[i].index >= below || l.files[i].index + 1 < rguard__log_begins(st->node);
+    const uint64_t first = rguard__log_begins(st->node);
+    if (first == 1) {
+        return 0;
     }
-    return outlives;
-}
-
-int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)
-{
-    struct listing l;
-    uint64_t first = rguard__log_begins(st->node);
-    int rv = rguard__snapshots_list(st->node->disk, &l);
-    *out = NULL;
-    if (rv != 0 || first == 1) {
-        return rv;
-    }
-    for (int i = l.n - 1; i >= 0; i--) {
+    for (int i = rguard__snapshots_list(st->node->disk, &l) == 0 ? l.n - 1 : -1; i >= 0; i--) {
         if (first <= l.files[i].index + 1 &&
-            rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, true, out) == 0) {
-            rguard__snap_judge(&st->snaps, (*out)->index, RGUARD_SNAP_VERIFIED);
-            return 0;
+            rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, true, NULL) ==
+                0) {
+            return l.files[i].index;
         }
     }
-    return RGUARD_ECORRUPT;
+    return UINT64_MAX;
 }
 
 struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
@@ -211,13 +202,4 @@ int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapsho
     int rv = d->ops->unlink(d, name);
     rguard__links_tidy(st);
     return rv != 0 ? rv : d->ops->sync_dir(d);
-}
-
-void rguard__snapshot_distrust(struct rguard_storage *st)
-{
-    struct raft_snapshot *s = NULL;
-    if (rguard__snapshot_load_oldest(st, &s) == 0) {
-        rguard__snapshot_drop_after(st, s != NULL ? s->index : 0);
-        rguard__snapshot_free(s);
-    }
 }

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Two verdicts on snapshots (verdicts.h) are also kept as marker files, for the next process and for a backup.
- * A start takes over that snapshots are withheld. It loads one that has mismatched again, since the engine may
+/* Three verdicts on snapshots (verdicts.h) are also kept as marker files, for the next process and for a backup.
+ * A start takes over that snapshots are withheld or doubted. It loads one that has mismatched again, since the engine may
  * have been fixed. */
+#include "guard/support/testing.h"
 #include "raftlog/storage/storage.h"
 #include "wal/disk/data_dir.h"
 
@@ -16,6 +17,27 @@ void rguard__marks_load(struct rguard_storage *st)
     const uint64_t index = rguard__marker(st->node, RGUARD_MARKER_WITHHELD);
     rguard__snap_forget(&st->snaps, RGUARD_SNAP_WITHHELD);
     rguard__snap_judge(&st->snaps, index, index != 0 ? RGUARD_SNAP_WITHHELD : RGUARD_SNAP_SOUND);
+    const uint64_t doubted = rguard__marker(st->node, RGUARD_MARKER_DOUBTED);
+    rguard__snap_judge(&st->snaps, doubted, doubted != 0 ? RGUARD_SNAP_DOUBTED : RGUARD_SNAP_SOUND);
+}
+
+bool rguard__mark_doubted(struct rguard_storage *st, uint64_t index)
+{
+    RGUARD_ASSERT(index != 0);
+    /* The highest number of a marker counts. */
+    if (rguard__marker(st->node, RGUARD_MARKER_DOUBTED) > index) {
+        rguard__marker_drop(st->node, RGUARD_MARKER_DOUBTED);
+    }
+    rguard__snap_judge(&st->snaps, index, RGUARD_SNAP_DOUBTED);
+    return rguard__marker_make(st->node, RGUARD_MARKER_DOUBTED, index) == 0;
+}
+
+void rguard__doubt_clear(struct rguard_storage *st)
+{
+    rguard__snap_forget(&st->snaps, RGUARD_SNAP_DOUBTED);
+    if (rguard__marker(st->node, RGUARD_MARKER_DOUBTED) != 0) {
+        rguard__marker_drop(st->node, RGUARD_MARKER_DOUBTED);
+    }
 }
 
 uint64_t rguard__first_withheld(const struct rguard_storage *st)
@@ -72,6 +94,10 @@ enum rguard_snapshot_verdict rguard__marked_verdict(const char *dir, uint64_t in
         snprintf(path, sizeof path, "%s/" RGUARD_MARKER_MISMATCHED "-%" PRIu64, dir, index);
     if (len >= (int)sizeof path || eaccess(path, F_OK) == 0 || errno != ENOENT) {
         return RGUARD_SNAP_MISMATCHED;
+    }
+    const uint64_t doubted = rguard__marker_in(dir, RGUARD_MARKER_DOUBTED);
+    if (doubted != 0 && index >= doubted) {
+        return RGUARD_SNAP_DOUBTED;
     }
     const uint64_t withheld = rguard__marker_in(dir, RGUARD_MARKER_WITHHELD);
     return withheld != 0 && index >= withheld ? RGUARD_SNAP_WITHHELD : RGUARD_SNAP_SOUND;

@@ -326,8 +326,6 @@ int rguard__snapshot_load(struct rguard_storage *st, uint64_t unread, struct raf
  * otherwise 0. Choosing that snapshot changes nothing on disk, so its data may be verified
  * later. */
 uint64_t rguard__snapshot_in_log(const struct rguard_storage *st);
-/* Returns true if the directory can be listed, and the log begins after each snapshot before the index @below. */
-bool rguard__log_outlives_snapshots(const struct rguard_storage *st, uint64_t below);
 /* Returns the newest snapshot before the index @below that the log continues, or NULL. Only its header
  * is verified. */
 struct raft_snapshot *rguard__snapshot_below(const struct rguard_storage *st, uint64_t below);
@@ -335,9 +333,9 @@ struct raft_snapshot *rguard__snapshot_below(const struct rguard_storage *st, ui
 void rguard__snapshot_drop_before(struct rguard_storage *st, uint64_t index);
 /* Tells whether the @n entries after @index take more of the log than may wait for the engine. */
 bool rguard__backlog_is_full(const struct rguard_storage *st, uint64_t index, uint64_t n);
-/* Sets *@out to the oldest snapshot that the log can be replayed from, or to NULL if the log
- * begins at index 1. Returns RGUARD_ECORRUPT if there is no such starting point. */
-int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out);
+/* Returns the index of the oldest intact snapshot that the log can be replayed from. That is 0 if the log
+ * begins at index 1, and UINT64_MAX if there is no such starting point. */
+uint64_t rguard__oldest_base(const struct rguard_storage *st);
 /* Returns the newest valid snapshot whose index is below @index, or NULL. It may run on any thread.
  * Its data is verified only if @verified is set. */
 struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
@@ -352,10 +350,6 @@ void rguard__snapshot_was_dropped(struct rguard_storage *st, uint64_t index);
 /* Durably removes the file of snapshot @s. Call it only while the log has not been trimmed or reset
  * for @s. */
 int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s);
-/* Removes all snapshots but the oldest that the log can be replayed from, and any before it. If the
- * log begins at index 1, it removes all. Call it when this node's state has diverged from its
- * peers', because the newer snapshots may hold the same error. */
-void rguard__snapshot_distrust(struct rguard_storage *st);
 
 /* ---- snapshot_marks.c: verdicts that outlast the process ------------------------------------- */
 
@@ -370,6 +364,10 @@ uint64_t rguard__first_withheld(const struct rguard_storage *st);
 bool rguard__mark_withheld(struct rguard_storage *st, uint64_t index);
 /* Records that the directory no longer has a withheld snapshot. */
 void rguard__withheld_clear(struct rguard_storage *st);
+/* Has loads pass over the snapshots from @index on. Returns false if the next process will not know that. */
+bool rguard__mark_doubted(struct rguard_storage *st, uint64_t index);
+/* Ends that doubt. */
+void rguard__doubt_clear(struct rguard_storage *st);
 /* Records that the snapshot at @index loads with a wrong digest. */
 void rguard__mark_mismatched(struct rguard_storage *st, uint64_t index);
 /* Removes the files that mark snapshots as loading with a wrong digest, now that the snapshot at @index is
@@ -405,6 +403,7 @@ struct rguard_put
     /* The log from this index on is kept, with the snapshot before it, if space allows; 0 asks
      * for nothing. */
     uint64_t retained;
+    bool retains_if_tight; /* True if they are kept even on a disk that is short of space. */
     /* The engine could not load the snapshots from this index on, so they are removed once this one
      * is stored; 0 if there are none. It is the worker thread's copy of rguard__snap_deletable(). */
     uint64_t unloadable;

@@ -18,26 +18,26 @@
 
 /* A snapshot that only fails to load may be backed up, since the bug may be in the load. */
 /* clang-format off */
-static const struct { unsigned allows; bool reaches_newer; } table[RGUARD_SNAP_VERDICTS] = {
-    [RGUARD_SNAP_SOUND]        = {LOAD | SEND | BACKUP,          false},
-    [RGUARD_SNAP_VERIFIED]     = {LOAD | SEND | BACKUP,          false},
-    [RGUARD_SNAP_READ_ERROR]   = {LOAD | SEND | BACKUP,          false},
-    [RGUARD_SNAP_WITHHELD]     = {LOAD |        LAST_BACKUP,     true},
-    [RGUARD_SNAP_PEER_REFUSED] = {LOAD |        BACKUP,          false},
-    [RGUARD_SNAP_DAMAGED]      = {                       DELETE, true},
-    [RGUARD_SNAP_MISMATCHED]   = {                       DELETE, true},
-    [RGUARD_SNAP_REFUSED]      = {              BACKUP | DELETE, true},
-    [RGUARD_SNAP_CRASHED]      = {              BACKUP | DELETE, true},
-    [RGUARD_SNAP_UNSUPPORTED]  = {              BACKUP | DELETE, true},
-    [RGUARD_SNAP_DISTRUSTED]   = {              BACKUP | DELETE, true},
-    [RGUARD_SNAP_SKIPPED]      = {              BACKUP | DELETE, true},
+static const unsigned allows[RGUARD_SNAP_VERDICTS] = {
+    [RGUARD_SNAP_SOUND]        = LOAD | SEND | BACKUP,
+    [RGUARD_SNAP_VERIFIED]     = LOAD | SEND | BACKUP,
+    [RGUARD_SNAP_READ_ERROR]   = LOAD | SEND | BACKUP,
+    [RGUARD_SNAP_WITHHELD]     = LOAD |        LAST_BACKUP,
+    [RGUARD_SNAP_DOUBTED]      =          LAST_BACKUP | DELETE,
+    [RGUARD_SNAP_DAMAGED]      =                        DELETE,
+    [RGUARD_SNAP_MISMATCHED]   =                        DELETE,
+    [RGUARD_SNAP_REFUSED]      =               BACKUP | DELETE,
+    [RGUARD_SNAP_CRASHED]      =               BACKUP | DELETE,
+    [RGUARD_SNAP_UNSUPPORTED]  =               BACKUP | DELETE,
+    [RGUARD_SNAP_DISTRUSTED]   =               BACKUP | DELETE,
+    [RGUARD_SNAP_SKIPPED]      =               BACKUP | DELETE,
 };
 /* clang-format on */
 
 bool rguard__snap_allows(enum rguard_snapshot_verdict v, enum rguard_snapshot_use use)
 {
     RGUARD_ASSERT(v < RGUARD_SNAP_VERDICTS);
-    return (table[v].allows & use) != 0 ||
+    return (allows[v] & use) != 0 ||
            (v == RGUARD_SNAP_WITHHELD && use == SEND && RGUARD_TEST_OFF("withheld"));
 }
 
@@ -120,8 +120,7 @@ bool rguard__snap_may(const struct rguard_snapshot_records *r, uint64_t index,
 {
     RGUARD_ASSERT(use != DELETE);
     for (unsigned v = 0; v < RGUARD_SNAP_VERDICTS; v++) {
-        if (!rguard__snap_allows(v, use) && rguard__snap_any(r, v) &&
-            (table[v].reaches_newer ? index >= index_of(r, v) : index == index_of(r, v))) {
+        if (!rguard__snap_allows(v, use) && rguard__snap_any(r, v) && index >= index_of(r, v)) {
             return false;
         }
     }

@@ -3,7 +3,7 @@
  * holds verdicts, and the table in verdicts.c says what each of them allows. A snapshot without a record may
  * be loaded, sent and backed up. The index 0 stands for the empty state.
  *
- * Most verdicts reach the newer snapshots too, since those stem from the same state, or were tried before.
+ * What a verdict forbids holds for the newer snapshots too, since those stem from the same state, or were tried before.
  * So a verdict that is given again moves to the other snapshot, and there are never more records than verdicts.
  *
  * These functions do no I/O. snapshot_marks.c keeps the verdicts that outlast the process. */
@@ -21,8 +21,8 @@ enum rguard_snapshot_verdict {
     RGUARD_SNAP_READ_ERROR,
     /* Nobody has confirmed its digest. */
     RGUARD_SNAP_WITHHELD,
-    /* Another member has lately failed to load it. */
-    RGUARD_SNAP_PEER_REFUSED,
+    /* It may hold the error of a state that is being rebuilt, so an older one is loaded first. */
+    RGUARD_SNAP_DOUBTED,
     /* A checksum has failed, or it cannot be read. This is the only verdict that rests on evidence. */
     RGUARD_SNAP_DAMAGED,
     /* Its load has given another digest than it records. */

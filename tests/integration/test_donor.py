@@ -32,4 +32,4 @@ class Donor(test_tolerate.Buggy):
         counts, donor = self.counts("no_digest")
         self.assertEqual(counts, [1, 1])
         self.assertEqual(donor.info()["restarts"], 1)
-        self.assertEqual(self.counts("no_digest", "computed_anew")[0], [1001, 1001])
+        self.assertEqual(self.counts("no_digest", "suspect")[0], [1001, 1001])

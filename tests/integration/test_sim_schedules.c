@@ -291,11 +291,11 @@ TEST(the_only_state_reaches_the_blocked_replicas)
     seeds_pass("fill_right_blocked", 4);
 }
 
-TEST(a_state_is_sent_only_if_it_was_computed_twice)
+TEST(a_suspect_computes_its_state_twice_before_it_sends_it)
 {
-    rule("donor_errs", "computed_twice", SAFETY);
+    rule("donor_errs", "suspect", SAFETY);
     found("donor_errs_in_replay", "replay_digest", SAFETY);
-    expect(GREEN, "", "--profile donor --seeds 40 --refuse unconfirmed_snapshot");
+    expect(GREEN, "", "--profile donor --seeds 40");
     decides("donor_blocked_later", 0, 0);
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/donor_busy.sched --verbose | "

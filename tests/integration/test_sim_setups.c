@@ -100,7 +100,7 @@ TEST(a_member_without_a_usable_state)
            "--schedule tests/sim/schedules/sole_voter_is_deaf.sched --refuse sole_voter");
     seeds_pass("slow_member_holds_up", 4);
     seeds_pass("slow_member_is_elected", 16);
-    found("nobody_confirms_fill", "only_state", LIVENESS);
+    found("nobody_confirms_fill", "last_source", LIVENESS);
     expect(LIVENESS, "", "--schedule tests/sim/schedules/confirmer_is_lost.sched --refuse no_peer");
 }
 
@@ -117,13 +117,11 @@ TEST(a_remedy_does_no_more_harm_than_its_fault)
     found("only_link_between_voters_rebuilds", "does_without", SAFETY);
     found("probe_counts_peer_that_goes_ahead", "reply_lapses", SAFETY);
     found("second_skip_asks_anew", "spared", SAFETY);
-    found("sender_asks_before_reload", "spared", SAFETY);
     found("silent_follower_cannot_lead", "spared", LIVENESS);
     found("stall_deposes_only_leader", "spared", LIVENESS);
     found("bad_request_keeps_database", "keeps_database", LIVENESS);
     found("retry_innocent_entry", "retries_block", LIVENESS);
     found("retry_flaky_entry", "retries_block", LIVENESS);
-    found("old_build_complains", "one_handover", LIVENESS);
     found("snapshot_starves_engine", "engine_reserve", LIVENESS);
 }
 

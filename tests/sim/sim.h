@@ -232,9 +232,10 @@ struct node
     bool always_errs; /* The node applies every entry wrongly until the faults end. */
     /* After its last event the node was marked as diverged at this entry, or 0. */
     uint64_t diverged_at;
-    bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
-    bool resync_asked; /* A step has told the present process to re-sync. */
-    unsigned struck;   /* This counts the memory faults injected so far. */
+    bool on_probation;      /* It has been rolled back, and no peer has agreed with it since. */
+    bool resync_asked;      /* A step has told the present process to re-sync. */
+    unsigned struck;        /* This counts the memory faults injected so far. */
+    unsigned silent_errors; /* So many steps have made it compute a wrong result once. */
     /* The last process has left this record of its fault, unless its magic is 0. */
     struct rguard__crash crash;
     bool met_bug;      /* A bug that repeats has struck the present process. */

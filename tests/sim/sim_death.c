@@ -148,14 +148,6 @@ static bool load_has_erred(const struct node *n)
     return n->sharing.load_has_erred;
 }
 
-/* The peer cannot tell its own bug from damage in this member's state. */
-static bool peer_has_loaded_wrongly(const struct node *n)
-{
-    return (n->w->shared.load == LOAD_DROPS ||
-            (n->victim.has_sent_to_victim && !damage_has_reached(n))) &&
-           spared_lately(n);
-}
-
 /* One or two voters can never spare a member, so they do not wait for that. */
 static bool has_crashed_outside_twice(const struct node *n)
 {
@@ -440,6 +432,7 @@ static const struct row
     {RGUARD_END_DISPUTED, has_bugs_and_errors, rebuild_faults},
     {RGUARD_END_UNCONFIRMED, has_bugs, rebuild_faults},
     {RGUARD_END_UNCONFIRMED, has_two_findings, findings},
+    {RGUARD_END_REPLAY_FAILED, has_bugs, rebuild_faults},
     {RGUARD_END_RESYNC, needs_resync, resync_faults},
     {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults},
     {RGUARD_END_RESYNC, lacks_space_for_state, wrong_loads},
@@ -450,7 +443,6 @@ static const struct row
     {RGUARD_END_POLICY_RESTART, must_roll_back, state_faults},
     {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults},
     {RGUARD_END_POLICY_ABORT, met_damage, own_faults},
-    {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults},
     {RGUARD_END_START_FAILED, has_only_wrong_snapshots, own_faults},
     {RGUARD_END_APPLY_ERROR, has_reported_twice, own_faults},
     {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults},
@@ -465,8 +457,6 @@ static const struct row
     {RGUARD_END_NOT_LOADED, load_has_erred, own_faults},
     {RGUARD_END_RECEIVED_NOT_LOADED, load_has_erred, own_faults},
     {RGUARD_END_START_FAILED, load_has_erred, own_faults},
-    {RGUARD_END_POLICY_RESTART, peer_has_loaded_wrongly, wrong_loads},
-    {RGUARD_END_POLICY_ABORT, peer_has_loaded_wrongly, wrong_loads},
     {RGUARD_END_DATABASE_IN_DOUBT, has_crashed_outside_twice, own_faults},
     {RGUARD_END_DATABASE_LOGGED, may_have_older_log, log_losses},
     {RGUARD_END_ENGINE_STORAGE, engine_lacks_space, processes},
@@ -489,7 +479,8 @@ static unsigned most_for(const struct node *n, enum rguard_end cause)
     const bool stays_wrong =
         n->diverged_at != 0 ||
         (cause == RGUARD_END_RECEIVED_NOT_LOADED && n->w->damage.n_spoiled > 0) ||
-        cause == RGUARD_END_DISPUTED || cause == RGUARD_END_UNCONFIRMED;
+        cause == RGUARD_END_DISPUTED || cause == RGUARD_END_UNCONFIRMED ||
+        cause == RGUARD_END_REPLAY_FAILED;
     unsigned most = rule->most;
     for (vtime at = 2 * n->w->election; rule->backs_off && stays_wrong && at < n->w->now;
          at += MIN(at, LONGEST_PAUSE * n->w->election)) {

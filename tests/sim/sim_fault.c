@@ -179,6 +179,7 @@ static void step_memory(struct node *n, uint64_t what)
     n->w->errs = n->w->errs || what == 5;
     n->always_errs = always;
     n->struck += what == 4 || always ? 2 : what == 5 ? 0 : 1;
+    n->silent_errors += what == 5;
     if (what == 3) {
         smash(n);
         return;

@@ -99,9 +99,6 @@ static void on_log(void *user, int level, const char *line)
         n->filled_in_term = n->raft->current_term;
         n->filled_at = w->now;
     }
-    if (strstr(line, "needs another member's snapshot") != NULL) {
-        remedy_judge_complaint(world_node(w, strtoull(strstr(line, "member ") + 7, NULL, 10)));
-    }
     w->preferences += strstr(line, "has a higher priority") != NULL;
     w->alarms += level >= RGUARD_LOG_ERROR;
     w->count.fills += strstr(line, "has a member's state") != NULL;

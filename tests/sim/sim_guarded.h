@@ -80,8 +80,6 @@ bool guarded_awaits_confirmation(const struct node *n);
 /* Returns true if @n cannot apply an entry, and only one member has got past it. That member may send none of its
  * snapshots, because no peer has confirmed their digests. */
 bool guarded_awaits_replay(const struct node *n);
-/* Returns true if the snapshots of two members have failed on @n. */
-bool guarded_refuses_several(const struct node *n);
 
 /* Returns true if a write to the disk of @n has failed, so that its process is about to end. */
 bool guarded_disk_has_failed(const struct node *n);

@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "guard/support/testing.h"
 
@@ -163,21 +164,6 @@ static uint64_t log_begins(const struct node *n)
     return rguard__log_begins(&replica_of(n)->node);
 }
 
-/* Returns true if each other member of @n runs, and waits for a state from a peer or for a snapshot that @n withholds. */
-static bool has_only_state(const struct node *n)
-{
-    const struct raft_configuration *members = &n->raft->configuration;
-    bool has = members->n > 1;
-    for (const struct raft_server *s = members->servers; s < members->servers + members->n; s++) {
-        const struct node *x = world_node(n->w, s->id);
-        has = has && (x == n || s->role == RAFT_SPARE ||
-                      (x != NULL && node_up(x) && x->raft != NULL &&
-                       (rguard__awaits_state(replica_of(x)) ||
-                        (is_withheld(n, UINT64_MAX) && log_last(x->raft) + 1 < log_begins(n)))));
-    }
-    return has;
-}
-
 /* Tells whether @x is a running member with a state, which @n can reach. */
 static bool is_holder_near(const struct node *x, const struct node *n)
 {
@@ -220,11 +206,6 @@ bool guarded_awaits_confirmation(const struct node *n)
     return rguard__awaits_state(replica_of(n)) && holders > 0 && unable == holders;
 }
 
-bool guarded_refuses_several(const struct node *n)
-{
-    return node_up(n) && n->raft != NULL && rguard__refuses_several(replica_of(n));
-}
-
 static uint64_t oldest_snapshot(const struct node *n)
 {
     const char *name;
@@ -252,21 +233,65 @@ bool guarded_awaits_replay(const struct node *n)
     return further == 1 && unable == 1;
 }
 
-/* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, has the only
- * state, or has made the same error in a replay. */
+/* Tells whether frames of @x have kept reaching @n during the last election timeout. */
+static bool hears(const struct node *n, const struct node *x)
+{
+    return node_up(x) && x->raft != NULL && !lasting_are_severed(n, x) &&
+           net_wire(n->w, x->id, n->id)->delivered_at + 2 * n->w->heartbeat >= n->w->now;
+}
+
+/* Returns the entry that has blocked @x for over an election timeout, or 0. */
+static uint64_t long_blocked_at(const struct node *x)
+{
+    const rguard_replica *rep = replica_of(x);
+    const bool lasts = rguard__now(&rep->node) - rep->blocked.since_ms > rep->node.opt.election_ms;
+    return rep->blocked.why == RGUARD_BLOCK_FAILED && lasts ? rep->blocked.index : 0;
+}
+
+/* Returns an entry that @n has applied, and that blocks two members which it hears; otherwise 0. */
+static uint64_t suspect_for(const struct node *n)
+{
+    uint64_t entry = 0;
+    FOR_EACH_NODE (x, n->w) {
+        FOR_EACH_NODE (y, n->w) {
+            if (x != y && x != n && y != n && hears(n, x) && hears(n, y) &&
+                long_blocked_at(x) == long_blocked_at(y) &&
+                long_blocked_at(x) <= guarded_applied(n)) {
+                entry = MAX(entry, long_blocked_at(x));
+            }
+        }
+    }
+    return entry;
+}
+
+/* Tells whether a member has asked @n for an unconfirmed snapshot. */
+static bool is_last_source(const struct node *n)
+{
+    bool is = false;
+    FOR_EACH_PEER (c, &replica_of(n)->peers) {
+        is = is || c->boot.asks.request.takes_unconfirmed;
+    }
+    return is;
+}
+
+/* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, or the last source.
+ * A suspect has replayed its log, so its error must have come later, or be one that a replay repeats. */
 static void note_unconfirmed(struct node *n)
 {
-    const rguard_replica *rep = replica_of(n);
-    const struct rguard_confirmation *v = &rep->peers.confirmation;
+    const struct rguard_confirmation *v = &replica_of(n)->peers.confirmation;
     struct world *w = n->w;
-    const bool wrong = v->own.index != 0 && v->own.index <= w->model.n &&
-                       v->own.digest != w->model.v[v->own.index - 1].digest;
-    const bool twice =
-        wrong && rep->unconfirmed.is_replayed && v->replies.other == 0 && errs_again(n);
-    const bool lone = n->wrong_since != 0 &&
-                      (rguard__conf_lone(&n->raft->configuration, n->id) || has_only_state(n));
-    const uint64_t index = lone ? n->raft->last_applied : twice ? v->own.index : 0;
-    w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;
+    const bool is_wrong = v->own.index != 0 && v->own.index <= w->model.n &&
+                          v->own.digest != w->model.v[v->own.index - 1].digest;
+    const bool has_replayed =
+        suspect_for(n) <= replica_of(n)->suspect.checked && !RGUARD_TEST_OFF("replay_digest");
+    uint64_t index = 0;
+    if (n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id)) {
+        index = n->raft->last_applied;
+    } else if (is_wrong && v->replies.other == 0 && is_last_source(n) &&
+               (has_replayed || errs_again(n))) {
+        index = v->own.index;
+    }
+    w->unconfirmed = MAX(w->unconfirmed, index);
 }
 
 /* Tells whether a node other than @n has had a wrong state at the entry @index. */
@@ -396,7 +421,8 @@ void guarded_check(struct node *n)
     }
     /* Damage that has spread under its excuse is a fault on each member that it has reached. */
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED && n->struck < 2 &&
-        !n->w->damage.has_spread && !(n->lied && damage_is_beyond_repair(n->w))) {
+        n->silent_errors < 2 && !n->w->damage.has_spread &&
+        !(n->lied && damage_is_beyond_repair(n->w))) {
         world_fail(n->w, RUN_SAFETY, "node %u is poisoned by a single fault", (unsigned)n->id);
     }
     if (rep->node.state.recovery == RGUARD_LADDER_VIOLATED) {

@@ -10,7 +10,7 @@ enum kind { ASK, YES, ONLY_READY, ONLY_MAJORITY, NO_REPLY };
 
 static bool is_spared(void)
 {
-    return rguard__may_remedy(rep, RGUARD_REMEDY_RELOAD, 0);
+    return rguard__may_remedy(rep, RGUARD_REMEDY_STAY_BLOCKED, 0);
 }
 
 /* Lets a heartbeat interval pass, and asks again as a tick would. */

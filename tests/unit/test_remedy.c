@@ -21,8 +21,6 @@ static bool is_permitted(enum rguard_remedy remedy, enum rguard_place place, uns
     switch (remedy) {
         case RGUARD_REMEDY_SKIP_BACKLOG:
             return is_spared || is_unused;
-        case RGUARD_REMEDY_RELOAD:
-            return is_spared;
         case RGUARD_REMEDY_REBUILD_DATABASE:
             return is_spared || place != RGUARD_IN_CLUSTER;
         case RGUARD_REMEDY_RESYNC:
@@ -79,7 +77,7 @@ static int tear_down(void **state)
 
 static bool is_spared(unsigned i)
 {
-    return rguard__may_remedy(c.nodes[i].rep, RGUARD_REMEDY_RELOAD, 0);
+    return rguard__may_remedy(c.nodes[i].rep, RGUARD_REMEDY_STAY_BLOCKED, 0);
 }
 
 /* Has the first two members ask at every heartbeat, until the first is spared, and then for 20 more. Returns

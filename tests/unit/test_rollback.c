@@ -5,6 +5,7 @@
 
 #include "shell.h"
 #include "unit.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
 
@@ -305,18 +306,18 @@ TEST_WITH(test_after_a_divergence, setup, teardown)
     struct node *n = *state;
     struct raft_snapshot *left;
     put_snapshot(n, 8, 2000 + sum_of(8));
-    n->s.rep.recovery.from_oldest = true;
+    rguard__doubt_newer_snapshots(&n->s.rep);
     damage(n);
     rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
-    assert_false(n->s.rep.recovery.from_oldest);
+    assert_int_equal(rguard__marker(&n->s.rep.node, RGUARD_MARKER_DOUBTED), 0);
     assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, 0, &left), 0);
     assert_null(left);
     put_snapshot(n, 3, 1000 + sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8)); /* with two of them, the log loses its beginning */
     assert_int_equal(rguard_wal_first_index(n->s.rep.node.wal), 3);
     n->s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
-    n->s.rep.recovery.from_oldest = true;
+    rguard__doubt_newer_snapshots(&n->s.rep);
     damage(n);
     rguard__reload_if_suspect(&n->s.rep);
     assert_int_equal(*n->sum, 1000 + sum_of(ENTRIES));
@@ -406,7 +407,7 @@ TEST_WITH(test_policy_abort, setup, teardown)
 static void diverge_in_child(void *user)
 {
     struct node *n = user;
-    n->s.rep.recovery.from_oldest = true;
+    rguard__doubt_newer_snapshots(&n->s.rep);
     reload_in_child(n);
 }
 
@@ -631,7 +632,7 @@ TEST_WITH(test_images_that_are_not_used, setup, teardown)
     rep->node.state.recovery = RGUARD_LADDER_SERVING;
     rguard__images_take(&rep->apply, &(struct rguard_violation){0});
     assert_int_equal(rep->apply.images.index, ENTRIES + 1);
-    rep->recovery.from_oldest = true;
+    rguard__doubt_newer_snapshots(rep);
     damage(n);
     rguard__reload_if_suspect(rep);
     is_healed(n, 2);

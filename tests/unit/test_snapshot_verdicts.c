@@ -11,10 +11,9 @@
 /* The letters stand for load, send, back up, back up as a last resort, and delete. */
 static const char letters[] = "lsbrd";
 static const char *const allowed[V(VERDICTS)] = {
-    [V(SOUND)] = "lsbr",     [V(VERIFIED)] = "lsbr",    [V(READ_ERROR)] = "lsbr",
-    [V(WITHHELD)] = "lr",    [V(PEER_REFUSED)] = "lbr", [V(DAMAGED)] = "d",
-    [V(MISMATCHED)] = "d",   [V(REFUSED)] = "brd",      [V(CRASHED)] = "brd",
-    [V(DISTRUSTED)] = "brd", [V(UNSUPPORTED)] = "brd",  [V(SKIPPED)] = "brd"};
+    [V(SOUND)] = "lsbr",  [V(VERIFIED)] = "lsbr",  [V(READ_ERROR)] = "lsbr", [V(WITHHELD)] = "lr",
+    [V(DOUBTED)] = "rd",  [V(DAMAGED)] = "d",      [V(MISMATCHED)] = "d",    [V(REFUSED)] = "brd",
+    [V(CRASHED)] = "brd", [V(DISTRUSTED)] = "brd", [V(UNSUPPORTED)] = "brd", [V(SKIPPED)] = "brd"};
 
 static bool allows(unsigned v, char letter)
 {
@@ -32,8 +31,7 @@ TEST(a_use_needs_the_consent_of_every_verdict)
                 const bool by_a = allows(a, letters[u]), by_b = allows(b, letters[u]);
                 assert_true(rguard__snap_may(&r, 19, 1u << u));
                 assert_int_equal(rguard__snap_may(&r, 20, 1u << u), by_a && by_b);
-                assert_int_equal(rguard__snap_may(&r, 21, 1u << u),
-                                 (by_a || a == V(PEER_REFUSED)) && (by_b || b == V(PEER_REFUSED)));
+                assert_int_equal(rguard__snap_may(&r, 21, 1u << u), by_a && by_b);
                 assert_int_equal(rguard__snap_limit(&r, 1u << u), by_a && by_b ? UINT64_MAX : 20);
             }
             assert_int_equal(rguard__snap_deletable(&r), allows(a, 'd') || allows(b, 'd') ? 20 : 0);

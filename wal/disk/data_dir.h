@@ -83,10 +83,16 @@
 
 /* "torn-<index>" says that the last writes before a crash may be missing. */
 #define RGUARD_MARKER_TORN "torn"
-/* "source-<id>" names the member whose snapshot was loaded, until a majority confirms the state. */
-#define RGUARD_MARKER_SOURCE "source"
-/* "refused-<index>" says that the leader's snapshot at this index did not load. */
+/* A directory from 0.9 may have "source-<id>" and "complained-<id>". A start removes them. */
+#define RGUARD_MARKER_SOURCE     "source"
+#define RGUARD_MARKER_COMPLAINED "complained"
+/* "refused-<number>" says how far the search for a member's snapshot that loads has come
+ * (raftlog/replica/snapshot/bad_snapshot.c). */
 #define RGUARD_MARKER_REFUSED "refused"
+/* "doubted-<index>" says that the snapshots from this index on may hold the error of a state that is being rebuilt. */
+#define RGUARD_MARKER_DOUBTED "doubted"
+/* "suspect-<index>" says that this replica has applied that entry, which blocks two other members. */
+#define RGUARD_MARKER_SUSPECT "suspect"
 /* "outvoted-<index>" says that this replica's state has diverged from the majority's, so it may
  * vote but not lead (probation). */
 #define RGUARD_MARKER_OUTVOTED "outvoted"
@@ -98,7 +104,7 @@
  * after diverging at this index. */
 #define RGUARD_MARKER_RECOMPUTED "recomputed"
 /* "replay-<index>" and "expected-<checksum>" say which digest the state had at this index, before
- * the replica restarted to compute it anew (raftlog/replica/snapshot/unconfirmed.c). */
+ * the replica restarted to compute it anew (raftlog/replica/failed_entry/suspect.c). */
 #define RGUARD_MARKER_REPLAY   "replay"
 #define RGUARD_MARKER_EXPECTED "expected"
 /* "origin-<number>" ties the state of an engine on disk to this directory. */
@@ -119,9 +125,6 @@
 /* "mismatched-<index>" says that the own snapshot at this index loads with a wrong digest, so that no
  * backup takes it. */
 #define RGUARD_MARKER_MISMATCHED "mismatched"
-/* "complained-<id>" names the leader that was told that its snapshot does not load here. The highest
- * number stands for several (raftlog/replica/snapshot/bad_snapshot.c). */
-#define RGUARD_MARKER_COMPLAINED "complained"
 /* "unsupported-<number>" says that the engine cannot read the snapshots of the maker with this number
  * (raftlog/replica/snapshot/bad_snapshot.c). It outlasts only a restart in place. */
 #define RGUARD_MARKER_UNSUPPORTED "unsupported"
@@ -146,7 +149,7 @@
 #define RGUARD_MARKER_REPLACED "replaced"
 #define RGUARD_MARKER_RESUMED  "resumed"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 25u
+#define RGUARD_MARKERS 27u
 
 /* ---- temporary files ---- */
 

@@ -4,8 +4,7 @@
  *
  *     reload, from the oldest snapshot  ->  re-sync, from the leader  ->  stop: not deterministic
  *
- * If it has differed since it loaded a member's snapshot, the re-sync takes another's
- * (snapshot/bad_snapshot.c). While it gets no re-sync, it tries the reload again, more and more rarely.
+ * While it gets no re-sync, it tries the reload again, more and more rarely.
  * If only other builds contradict it, it takes no step beyond the reload (other_build.h).
  *
  * Invariant: from the first step until a quorum agrees, the replica is on probation, also after a
@@ -34,7 +33,6 @@ void rguard__divergence_load(rguard_replica *rep)
     rep->node.divergence.recorded_index = rguard__marker(&rep->node, RGUARD_MARKER_OUTVOTED);
     rep->apply.digests.diverged_at = rep->node.divergence.recorded_index;
     rguard__other_build_load(&rep->node);
-    rguard__marks_load(&rep->storage);
     pin_digest(rep, rguard__last_recomputation(rep));
     rguard__bad_snapshot_load(rep);
 }
@@ -156,7 +154,6 @@ void rguard__divergence_persists(rguard_replica *rep)
 void rguard__divergence_cleared(rguard_replica *rep)
 {
     rguard__resync_cancel(rep);
-    rguard__bad_snapshot_cleared(rep);
     rguard__other_build_forget(&rep->node);
     rep->apply.digests.diverged_at = 0;
     if (rep->node.divergence.recorded_index != 0) {

@@ -22,7 +22,6 @@
 static const unsigned permitted_by[RGUARD_REMEDIES][RGUARD_PLACES] = {
     /*                            one or two voters    on a host          otherwise */
     [REMEDY(SKIP_BACKLOG)]     = {UNUSED,              UNUSED | SPARED,   UNUSED | SPARED},
-    [REMEDY(RELOAD)]           = {NEVER,               SPARED,            SPARED},
     [REMEDY(REBUILD_DATABASE)] = {ALWAYS,              ALWAYS,            SPARED},
     [REMEDY(RESYNC)]           = {EVIDENCE | NO_FETCH, EVIDENCE | SPARED, EVIDENCE | SPARED},
     [REMEDY(HAND_OVER)]        = {NEVER,               CONNECTED,         HEARD},

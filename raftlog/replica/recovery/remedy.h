@@ -21,8 +21,6 @@
 enum rguard_remedy {
     /* A follower that is far behind gives up its right state for a member's snapshot (snapshot/fetch_state.c). */
     RGUARD_REMEDY_SKIP_BACKLOG,
-    /* A member gives up its state, because a follower has loaded its snapshot wrongly (snapshot/bad_snapshot.c). */
-    RGUARD_REMEDY_RELOAD,
     /* A member gives up a database that it has kept over two faults (database.c). */
     RGUARD_REMEDY_REBUILD_DATABASE,
     /* A member gives up its log and its snapshots, and the leader sends all anew (repair.c). */

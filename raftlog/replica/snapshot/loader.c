@@ -55,7 +55,9 @@ bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64
     }
     const int rv = begin(rep, what, RGUARD_LOAD_LEADER, bytes);
     rep->transfers.refusal = rv;
-    if (rv != 0) {
+    if (rv == 0) {
+        rguard__received_load_begins(rep);
+    } else {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %" PRIu64 ": %s%s",
                     what.index, rguard_strerror(rv), rguard__load_culprit(rep, rv));
         rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
@@ -100,6 +102,7 @@ void rguard__loader_cancel(rguard_replica *rep)
 {
     (void)rguard__loading_end_with(&rep->apply, RGUARD_ECANCELED);
     (void)rguard__writer_end(&rep->transfers.loader.file, RGUARD_ECANCELED);
+    rguard__round_forget(rep);
 }
 
 /* Tells whether the leader's snapshot gets its name in spite of the @error of its load. The next start can
@@ -117,19 +120,11 @@ int rguard__loader_end(rguard_replica *rep)
 {
     struct rguard_loader *l = &rep->transfers.loader;
     const bool is_received = l->source != RGUARD_SOURCE_OWN;
-    /* The sender is noted first, because a start loads the same file if the process ends now. */
-    if (is_received && rep->apply.loading.status == 0) {
-        rguard__bad_snapshot_installed(rep, l->sender);
-    }
     int rv = rguard__loading_end(&rep->apply);
     /* Damage in the file that the scrub has open says nothing about the new state. */
     rguard__reader_close(&rep->repair.scrub.snapshot);
     const bool has_mismatched =
         rv == 0 && !rguard__load_compare(rep, l->index, &l->recorded, !is_received);
-    /* The load tells nothing about the sender if no digest was recorded. */
-    if (rv == 0 && is_received && l->recorded.is_known) {
-        rguard__bad_snapshot_compared(rep, l->sender, !has_mismatched);
-    }
     rv = has_mismatched ? RGUARD_ECHECKSUM : rv;
     const bool has_name = l->file.draft == NULL;
     const int status = stays_for_space(rep, rv) && !l->is_not_stored ? 0 : rv;
@@ -147,6 +142,9 @@ int rguard__loader_end(rguard_replica *rep)
                                       &(struct raft_snapshot){.index = l->index, .term = l->term});
     }
     rguard__links_loaded(rep, l->is_deferred ? l->index : 0, rv);
+    if (is_received) {
+        rguard__received_load_ends(rep, rv, has_mismatched);
+    }
     if (rv != 0) {
         fail(rep, rv, has_mismatched);
     } else if (l->index != 0) {
@@ -154,29 +152,25 @@ int rguard__loader_end(rguard_replica *rep)
         rguard__durable_loaded(&rep->apply, l->index, l->term);
     }
     if (rv == 0 && is_received) {
-        rguard__complaints_forget(rep);
         rguard__refusals_forget(&rep->apply);
     }
     return rv;
 }
 
-/* Ends the process, after a received snapshot has failed to load with @error. The next one asks its
- * sender for another. A shortage would last through a restart in place, unless padding has filled an
- * arena. */
-__attribute__((noreturn)) static void end_process(rguard_replica *rep, int error,
-                                                  bool has_mismatched)
+/* Ends the process, after a received snapshot has failed to load with @error. The next one goes on with the
+ * next source. A shortage would last through a restart in place, unless padding has filled an arena. */
+__attribute__((noreturn)) static void end_process(rguard_replica *rep, int error)
 {
-    const struct rguard_loader *l = &rep->transfers.loader;
-    if (l->is_not_stored) {
+    if (rep->transfers.loader.is_not_stored) {
         rguard__node_end(&rep->node, RGUARD_END_FETCH_NOT_STORED);
     }
-    if (rguard__blames_snapshot(error) || error == RGUARD_EUNSUPPORTED) {
-        rguard__bad_snapshot_unloadable(rep, !rguard__is_unsupported(rep, error), has_mismatched);
-    } else if (!rguard__arena_padding_gives_way(rep)) {
-        rguard__bad_snapshot_unloadable(rep, false, false);
-        rguard__node_end(&rep->node, RGUARD_END_LOAD_SHORTAGE);
+    const bool is_shortage = !rguard__blames_snapshot(error) && error != RGUARD_EUNSUPPORTED;
+    if (is_shortage && rguard__arena_padding_gives_way(rep)) {
+        rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
     }
-    rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
+    rguard__remedy_count(rep);
+    rguard__node_end(&rep->node,
+                     is_shortage ? RGUARD_END_LOAD_SHORTAGE : RGUARD_END_RECEIVED_NOT_LOADED);
 }
 
 /* Tells whether a blocked replica may seek a state as any other does. */
@@ -197,16 +191,21 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the snapshot at %" PRIu64 " is not loaded: %s%s%s",
                 l->index, has_mismatched ? "its digest differs" : rguard_strerror(error),
                 rguard__load_culprit(rep, error),
-                is_damaged && is_received ? "; the sender is asked for another" : "");
+                is_damaged && is_received ? "; another one is asked for" : "");
     if (!is_received) {
         rguard__load_note_shortage(rep, error);
     }
     if (is_received && rguard__is_unsupported(rep, error)) {
         rguard__note_unsupported(rep);
     }
+    /* rguard__load_compare() has reported a mismatch already. */
+    if (is_damaged && !has_mismatched) {
+        rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+        rguard__incident(&rep->node, "bad_snapshot", "a load has found its snapshot corrupt");
+    }
     if (l->source == RGUARD_SOURCE_MEMBER && has_mismatched && can_block_again(rep)) {
-        /* The replica pauses, and tells the sender, as a new process would. */
-        rguard__bad_snapshot_unloadable(rep, true, true);
+        /* The replica pauses as a new process would. */
+        rguard__remedy_count(rep);
         rguard__bad_snapshot_load(rep);
         rguard__unblock(rep);
     }
@@ -214,12 +213,7 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
      * its entry. */
     if (l->source == RGUARD_SOURCE_LEADER || rep->blocked.why != RGUARD_BLOCK_NONE ||
         !rguard__is_trusted(&rep->node)) {
-        end_process(rep, error, has_mismatched);
-    }
-    /* rguard__load_compare() has reported a mismatch already. */
-    if (is_damaged && !has_mismatched) {
-        rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-        rguard__incident(&rep->node, "bad_snapshot", "a load has found its snapshot corrupt");
+        end_process(rep, error);
     }
     if (!l->had_state || rep->node.state.engine == RGUARD_ENGINE_UNUSABLE) {
         rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);

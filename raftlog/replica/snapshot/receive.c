@@ -11,7 +11,7 @@
  * Invariant: libraft hears of a snapshot that it lacks only when all of the data is in the file and
  * has the checksum that it had on the leader's disk. Until then log and state are as they were. The
  * file gets its name when libraft has taken it (store.c). An offer with the term 0 is for a
- * replica that has asked for it, and goes to fetch_state.c instead of libraft. */
+ * replica that has asked for it. That goes to fetch_state.c, unless the log lacks its entries. */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/storage/snapshot.h"
@@ -248,15 +248,21 @@ static void hand_in(const struct rguard_snapshot_receiver *in)
                              .server_address = rguard__address_of(&in->rep->peers, in->leader),
                              .install_snapshot = in->snapshot};
     m.install_snapshot.data.len = in->data.bytes - in->data.form.section;
-    /* An offer with the term 0 answers a request for a state, of which libraft knows nothing. */
-    if (in->snapshot.term == 0) {
-        rguard_replica *rep = in->rep;
+    rguard_replica *rep = in->rep;
+    if (in->snapshot.term == 0 && rguard__fetch_replaces_log(rep, in->leader, &in->snapshot)) {
+        /* A snapshot has only committed entries, so that of any member is as good as the leader's. */
+        m.server_id = rguard__followed(rep->raft);
+        m.server_address = rguard__address_of(&rep->peers, m.server_id);
+        m.install_snapshot.term = rguard__term(rep->raft);
+    }
+    /* Otherwise an offer with the term 0 answers a request of which libraft knows nothing. */
+    if (m.install_snapshot.term == 0) {
         if (rguard__fetch_admit(rep, in->leader, &m.install_snapshot)) {
             rguard__fetch_load(rep, rguard__receiver_take(rep));
         }
     } else if (m.server_address != NULL &&
                rguard__conf_copy(&in->snapshot.conf, &m.install_snapshot.conf) == 0) {
-        rguard__deliver(in->rep, &m);
+        rguard__deliver(rep, &m);
     }
 }
 
@@ -442,8 +448,9 @@ static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_t
         rep->transfers.receiver = receiver_new(rep, offer, s, extras);
     }
     struct rguard_snapshot_receiver *in = rep->transfers.receiver;
-    /* Neither a former leader nor a member that gives its state may displace the present leader's transfer. */
-    if (in == NULL || s->term < in->snapshot.term) {
+    /* Neither a former leader nor a member that gives its state may displace a transfer that the leader keeps up. */
+    if (in == NULL ||
+        (s->term < in->snapshot.term && (s->term != 0 || rguard__receiver_source(rep) != 0))) {
         return;
     }
     in = continues(in, offer, extras->list) ? in : replace(rep, offer, s, extras);
@@ -487,18 +494,13 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     const struct extras extras = extras_of(rep, offer, m.install_snapshot.data);
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
-    const bool is_fetched = m.install_snapshot.term == 0;
-    if (!is_fetched && !rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
+    if (m.install_snapshot.term != 0 && !rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
         /* This node has those entries already, and libraft tells the leader so. */
         rguard__deliver(rep, &m);
         return;
     }
-    if (!is_fetched) {
-        rguard__fetch_give_way(rep);
-    }
-    if (!rguard__offer_is_unsupported(rep, peer, &extras.recorded) &&
-        (is_fetched ? rguard__fetch_accepts(rep, peer, offer, rguard__receiver_source(rep))
-                    : !rguard__bad_snapshot_offer(rep, peer, offer))) {
+    const bool is_taken = rguard__fetch_accepts(rep, peer, &m.install_snapshot);
+    if (is_taken && !rguard__offer_is_unsupported(rep, peer, &extras.recorded)) {
         take_offer(rep, peer, offer, &m.install_snapshot, &extras);
     }
     rguard__rpc_discard(&m);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A state leaves a replica only if it was computed twice. unconfirmed.c has the rules. */
+/* A peer confirms the digest of a snapshot before that may be sent. unconfirmed.c has the rules. */
 #ifndef RGUARD_RAFTLOG_REPLICA_UNCONFIRMED_H
 #define RGUARD_RAFTLOG_REPLICA_UNCONFIRMED_H
 
@@ -17,30 +17,13 @@ struct rguard_unconfirmed
     /* True if the state was rolled back, or its digest disputed, after the snapshot in @waiting was
      * taken. That snapshot is then discarded. */
     bool discard_waiting;
-    /* True if a replay has given the snapshot in @waiting its digest for the second time. */
-    bool is_replayed;
+    /* At this time (ms) a member has last asked for a new snapshot that nobody has to confirm; 0 if none has. */
+    uint64_t asked_ms;
 
     /* A snapshot is begun before the first command after this entry is applied; 0 means never. */
     uint64_t planned;
     /* True if that snapshot repeats only attempts at an interim one, and so is one too. */
     bool plans_interim;
-    /* This is the result of the computation before the present one. */
-    struct rguard_first_result
-    {
-        /* This is the checksum of @index and of the digest there, or 0 if there is no such result. */
-        uint64_t checksum;
-        /* The state is the same from the entry @index to the entry @last, since no command lies
-         * between them. @last is UINT64_MAX until the next command is known. */
-        uint64_t index, last;
-    } first;
-    /* Nobody has confirmed the snapshot at this index, for which a blocked member waits, nor any
-     * since this time (ms). The index is 0 if there is no such snapshot. */
-    uint64_t refused, refused_ms;
-    /* This runs while a member that could confirm that snapshot is down, or has only just returned. */
-    struct rguard_timeout absence;
-    /* True if nobody has confirmed the snapshot that was to replace a bad one for a follower. The
-     * follower is then sent an older snapshot, and the log from the disk. */
-    bool sends_older;
 };
 
 /* This decision says what becomes of a new snapshot after the peers were asked to confirm its
@@ -61,10 +44,10 @@ static inline void rguard__unconfirmed_state_is_void(struct rguard_unconfirmed *
 {
     u->discard_waiting = true;
 }
-/* Forgets that nobody has confirmed a snapshot, because the state is about to be computed again. */
-static inline void rguard__unconfirmed_is_recomputed(struct rguard_unconfirmed *u)
+/* Notes that a member has asked at the time @ms for a snapshot that nobody has to confirm. With 0 that is forgotten. */
+static inline void rguard__unconfirmed_is_asked_for(struct rguard_unconfirmed *u, uint64_t ms)
 {
-    u->refused = 0;
+    u->asked_ms = ms;
 }
 /* Decides what becomes of the snapshot whose digest the peers were asked to confirm. If that
  * @is_interim, a planned repeat may be an interim one too. */
@@ -75,21 +58,9 @@ void rguard__dispute_pause_review(rguard_replica *rep);
 /* Asks for a snapshot to replace a withheld one, if a majority has agreed with this replica since. */
 void rguard__withheld_renew(rguard_replica *rep);
 
-/* Returns true if a replay from the snapshot at @index, or from the empty state for 0, would confirm
- * a digest. */
-bool rguard__is_confirmed_base(const rguard_replica *rep, uint64_t index);
-/* Keeps the present digest, also across a restart, to compare it with the one that a replay gives.
- * Call it just before the state is rebuilt from a confirmed snapshot. */
-void rguard__first_result_keep(rguard_replica *rep);
-/* Takes over the digest that the last process has kept. Call it once libraft has started. */
-void rguard__first_result_resume(rguard_replica *rep);
-/* Forgets the digest that was kept for a replay, and removes its marker files. */
-void rguard__first_result_drop(rguard_replica *rep);
-/* Returns true while a replay has yet to reach the entry at which its digest is compared. */
-bool rguard__replays_for_snapshot(const rguard_replica *rep);
 /* Tells whether a snapshot is planned before the command @index. If so, the caller tries to begin it, and
  * then calls rguard__planned_drop(). */
-bool rguard__planned_is_due(rguard_replica *rep, uint64_t index);
+bool rguard__planned_is_due(const rguard_replica *rep, uint64_t index);
 void rguard__planned_drop(rguard_replica *rep);
 
 #endif

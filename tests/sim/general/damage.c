@@ -137,7 +137,6 @@ void damage_loading(struct node *n)
 {
     struct node *sender = world_node(n->w, guarded_sender(n));
     if (sender != NULL) {
-        sender->victim.has_sent_to_victim |= n->victim.is_chosen;
         n->victim.has_loaded_damage |= damage_has_reached(sender);
     }
 }
@@ -510,8 +509,7 @@ static bool can_catch_up(const struct node *n)
     return can;
 }
 
-/* A member that needs a snapshot itself is no source. After two leaders have sent damage, the follower takes
- * the fault for its own, so the second one stays its only source. */
+/* A member that needs a snapshot itself is no source. */
 bool damage_is_in_every_source(const struct node *n)
 {
     unsigned sources = 0, damaged = 0;
@@ -520,12 +518,7 @@ bool damage_is_in_every_source(const struct node *n)
         sources += is_source;
         damaged += is_source && damage_has_flipped_bit(x->engine);
     }
-    const struct node *leader = world_leader(n->w);
-    const bool is_second_sender = n->w->damage.victims > 1 && leader != NULL && leader != n &&
-                                  has_state(leader) && damage_has_flipped_bit(leader->engine) &&
-                                  guarded_refuses_several(n);
-    return n->sharing.crashes + n->refused_in > 0 && damaged > 0 &&
-           (damaged == sources || is_second_sender);
+    return n->sharing.crashes + n->refused_in > 0 && damaged > 0 && damaged == sources;
 }
 
 bool damage_leaves_no_state(struct world *w)

@@ -85,9 +85,8 @@ struct victim
     unsigned wrong[WRONG_CALLS]; /* So many more of the node's loads and saves are wrong. */
     uint64_t chance;             /* This decides which value such a call gets wrong. */
     uint64_t linked_inode;       /* This table has rotted while a snapshot linked it, or 0. */
-    bool is_hashed_anew;     /* That snapshot was given up, or a later one has copied the rot. */
-    bool has_loaded_damage;  /* Its engine has been given a snapshot of a damaged member. */
-    bool has_sent_to_victim; /* A damaged member has loaded one of its snapshots. */
+    bool is_hashed_anew;    /* That snapshot was given up, or a later one has copied the rot. */
+    bool has_loaded_damage; /* Its engine has been given a snapshot of a damaged member. */
 
     /* The damage is in the node's state alone, or may be in one of its snapshots too. It is gone once the
      * node has ended its process for it, and has no such snapshot. */

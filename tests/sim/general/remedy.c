@@ -5,7 +5,7 @@
  *     a right state    for a peer's snapshot, or for its own after a fault outside the engine
  *     an intact file   while it has no other state
  *     an intact log    in a re-sync
- *     the lead         for a stall, or again and again for one follower's complaints
+ *     the lead         for a stall
  *
  * Invariant: what counts as intact follows from the steps, and never from what a replica has found. A
  * fault counts only for the members that it has struck, and for those that have loaded their state. */
@@ -70,9 +70,7 @@ void remedy_observe(struct node *n)
                    (unsigned)n->id);
     }
     r->database = uses_database ? DATABASE_IS_UNJUDGED : r->database;
-    if (w->shared.load != LOAD_IS_RIGHT || n->lasting.old_since != 0) {
-        judge_files(n);
-    }
+    judge_files(n);
 }
 
 void remedy_judge_resync(struct node *n)
@@ -168,15 +166,5 @@ void remedy_judge_stall(struct node *n)
         !spared_from_leading(n)) {
         world_fail(n->w, RUN_LIVENESS, "the watchdog of node %u deposes the only possible leader",
                    (unsigned)n->id);
-    }
-}
-
-/* The first leader cannot know whose fault it is. The second can, unless the follower has lost its notes. */
-void remedy_judge_complaint(struct node *follower)
-{
-    if (follower->lasting.old_since != 0 && !may_have_evidence(follower) &&
-        ++follower->remedies.complaints > 2) {
-        world_fail(follower->w, RUN_LIVENESS, "the complaints of node %u cause a third handover",
-                   (unsigned)follower->id);
     }
 }

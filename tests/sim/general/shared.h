@@ -169,8 +169,6 @@ struct remedies
     enum { DATABASE_IS_UNJUDGED, DATABASE_MUST_STAY, DATABASE_MUST_GO } database;
     /* True if a bug has struck its engine in a command or a query. */
     bool is_struck;
-    unsigned
-        complaints; /* So many leaders have handed over because it could not load their snapshots. */
     uint32_t reported_keys; /* Its engine has reported damage in the queries of these keys. */
     bool starved_engine; /* A snapshot of its process has taken the last free space of its disk. */
 };
@@ -183,8 +181,6 @@ void remedy_judge_load(struct node *n, uint64_t index);
 void remedy_judge_resync(struct node *n);
 /* Judges that the watchdog of @n has sent its handover message, because its loop stands still. */
 void remedy_judge_stall(struct node *n);
-/* Judges that a leader hands over because @follower cannot use its snapshots. */
-void remedy_judge_complaint(struct node *follower);
 /* Notes that the process of @n ends by itself. */
 void remedy_process_ends(struct node *n);
 

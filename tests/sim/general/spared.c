@@ -202,8 +202,8 @@ WRAP(bool, rguard__may_remedy, rguard_replica *rep, enum rguard_remedy remedy, u
     if (is_judged && asks_to(n, remedy) != NULL) {
         judge(n, MAX(s->asks_since, lately(n)), asks_to(n, remedy));
     }
-    /* These two remedies follow at once, so no peer may go ahead on this member's earlier replies. */
-    if (may && (remedy == RGUARD_REMEDY_RELOAD || remedy == RGUARD_REMEDY_REBUILD_DATABASE)) {
+    /* This remedy follows at once, so no peer may go ahead on this member's earlier replies. */
+    if (may && remedy == RGUARD_REMEDY_REBUILD_DATABASE) {
         s->ready_until = 0;
     }
     return may;
