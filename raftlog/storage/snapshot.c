@@ -50,6 +50,8 @@
 #define BLOCK          4096u
 /* One read from the file takes this many bytes. No configuration is longer. */
 #define READ_BYTES (1u << 20)
+/* A second try reads this many, which hold the header and the longest configuration. */
+#define RETRY_BYTES roundup(LONGEST_HEAD + RGUARD_MAX_CONF_BYTES, BLOCK)
 /* Only a snapshot of at least this many bytes is worth a thread that reads ahead. */
 #define READ_AHEAD_FROM (4u << 20)
 /* From this size on, one such read takes LONG_READ_BYTES, so that the threads meet less often. */
@@ -389,7 +391,8 @@ static int64_t read_blocks(struct rguard_snapshot_reader *r)
 }
 
 /* Brings the byte at @offset of the file into r->blocks. A read that fails with EIO is tried once
- * more, because the callers take that error for damage, and give the snapshot up. */
+ * more, because the callers take that error for damage, and give the snapshot up. That read is short,
+ * so that a bad sector in the data does not cost the header, with which a node can still vote. */
 static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
 {
     if (offset >= r->from && offset < r->to) {
@@ -398,7 +401,7 @@ static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
     r->from = r->to = offset / BLOCK * BLOCK;
     int64_t got = read_blocks(r);
     if (got == -EIO) {
-        got = read_blocks(r);
+        got = r->disk->ops->read(r->disk, r->file, r->blocks, MIN(r->cap, RETRY_BYTES), r->from);
     }
     if (got < BLOCK) {
         return got < 0 ? (int)got : RGUARD_ECORRUPT;
