@@ -40,6 +40,8 @@ enum rguard_lone_behaviour {
     RGUARD_PAUSES_ALONE,
     /* The padding in the log's writes belongs to this replica, so it can be counted. */
     RGUARD_OWNS_PADDING,
+    /* A few messages at each tick cost little, so digests are compared that often. */
+    RGUARD_COMPARES_AT_EACH_TICK,
 
     RGUARD_LONE_BEHAVIOURS
 };

@@ -208,9 +208,8 @@ void rguard__shared_digest_forget(struct rguard_peers *ps)
 
 /* ==== agreement =============================================================================== */
 
-/* An engine that has computed something wrong cannot know it. So every digest_every entries, each
- * replica asks the others for their digest at the same entry. It also asks about the last entry
- * once it has become idle, because no further entry may come, and when entries come slowly.
+/* An engine that has computed something wrong cannot know it. So at each tick, and every digest_every entries,
+ * each replica asks the others for their digest at its last entry. Without new entries nothing is compared.
  *
  * For example, at entry 2048 node 3 has digest B and hears A from nodes 1 and 2. Those two hear A
  * from each other and go on. Node 3 has diverged, and reloads its state.
@@ -333,20 +332,18 @@ bool rguard__agreement_is_due(const struct rguard_peers *ps)
 
 void rguard__agreement_hurry(struct rguard_peers *ps)
 {
-    ps->agreement.is_urgent = true;
     ps->agreement.index = ps->agreement.last = 0;
 }
 
-/* Tells whether the next comparison must not wait: the state has a result that nobody has judged,
- * or a tie stands, and a voter that may decide it has been added since. */
-static bool is_urgent(const struct rguard_peers *ps)
+/* Tells whether a comparison begins at this tick, if there is a new entry. An open one is not replaced, or a slow
+ * link would conclude none. */
+static bool is_free(const struct rguard_peers *ps)
 {
-    const struct rguard_agreement *a = &ps->agreement;
-    return a->index == 0 && (a->tie != 0 ? voters(ps) > a->voters : a->is_urgent);
+    return ps->agreement.index == 0 &&
+           (rguard__host_allows(ps->node, RGUARD_COMPARES_AT_EACH_TICK) || is_old(ps));
 }
 
-/* Occasional writes cost at most one comparison per election timeout. Without writes there is no
- * comparison. */
+/* A comparison that cannot conclude gives way to a later one after a long time, or once the replica is idle. */
 void rguard__agreement_tick(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
@@ -356,7 +353,7 @@ void rguard__agreement_tick(struct rguard_peers *ps)
     }
     const bool is_overdue = now - MAX(a->began_ms, a->settled_ms) >=
                             (uint64_t)MOST_TIMEOUTS * ps->node->opt.election_ms;
-    if ((is_overdue || is_urgent(ps)) && rguard__agreement_is_due(ps)) {
+    if ((is_overdue || is_free(ps)) && rguard__agreement_is_due(ps)) {
         compare_at(ps, applied);
     } else if (applied != a->applied) {
         a->applied = applied;
@@ -493,9 +490,9 @@ static enum rguard_verdict diverged(struct rguard_peers *ps)
         return RGUARD_VERDICT_STILL_DIVERGED;
     }
     rguard__say(ps->node, RGUARD_LOG_ERROR,
-                "diverged: digest %016llx at index %llu, a majority has %016llx",
-                (unsigned long long)a->digest, (unsigned long long)a->index,
-                (unsigned long long)t.rival);
+                "diverged: digest %016" PRIx64 " at index %" PRIu64 ", a majority has %016" PRIx64
+                "; the first entry that differs is among %" PRIu64 " to %" PRIu64,
+                a->digest, a->index, t.rival, MIN(a->shared_at + 1, a->index), a->index);
     RGUARD_TEST_ASSERT(a->index != 0);
     a->diverged++;
     divergence->index = a->index;
@@ -549,7 +546,7 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
     const enum rguard_comparison found = outcome(ps);
     if (found == RGUARD_COMPARISON_AGREED) {
         a->tie = a->disputer = 0;
-        a->undecidable = a->is_urgent = false;
+        a->undecidable = false;
         a->agreed++;
         conclude(ps);
     } else if (found == RGUARD_COMPARISON_OUTVOTED) {

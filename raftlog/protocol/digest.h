@@ -45,8 +45,6 @@ struct rguard_agreement
     /* True if every voter has given its digest and still none has a majority, so waiting cannot
      * break the tie. */
     bool undecidable;
-    /* True if the state has a result that nobody has judged, and no majority has agreed since. */
-    bool is_urgent;
     /* This member, which need not vote, has last shown a digest that differs from this replica's,
      * in the run of its process that has this nonce. It is 0 once a majority has agreed. */
     uint64_t disputer, disputer_nonce;
@@ -111,12 +109,12 @@ void rguard__shared_digest_forget(struct rguard_peers *ps);
 /* Begins a periodic comparison of digests if the applied index has passed the next multiple of
  * digest_every. Call it at the end of each loop step. */
 void rguard__agreement_process(struct rguard_peers *ps);
-/* Compares the digest at the last applied entry once the replica has become idle. */
+/* Compares the digest at the last applied entry, unless a comparison is open. */
 void rguard__agreement_tick(struct rguard_peers *ps);
 /* Tells whether the digest at the last applied entry has yet to be compared. Until it has been, an
  * idle group on a multi-Raft host does not stop its heartbeats. */
 bool rguard__agreement_is_due(const struct rguard_peers *ps);
-/* Makes each tick begin a comparison, until one has a majority or is a tie. Call it when the state
+/* Makes the next tick begin a comparison, even without a new entry. Call it when the state
  * has got a result that no peer could judge. */
 void rguard__agreement_hurry(struct rguard_peers *ps);
 /* Has the voters compare their digests at @own.index, where a peer has shown another one. */

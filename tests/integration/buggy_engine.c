@@ -521,7 +521,9 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     }
     const bool miscounts = has("miscounts") && unlinkat(home, "armed", 0) == 0;
     *(has("durable") ? &pending : count) = *count + (miscounts ? 1001 : 1);
-    return has("immune") ? 0 : strike(cmd);
+    /* A replay then meets the bug, as it does one that needs a loaded state. */
+    const bool survives = has("survives_once") && unlinkat(home, "armed", 0) == 0;
+    return has("immune") || survives ? 0 : strike(cmd);
 }
 
 static void prefetch(void *user, const void *cmd, size_t len)

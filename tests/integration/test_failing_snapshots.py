@@ -100,6 +100,21 @@ class SavedWrongly(Running):
         member.start()
 
 
+class SendsWrongly(Running):
+    """All snapshots of the leader are wrong, and a follower has lost its directory."""
+
+    async def set_up(self, trial, member):
+        self.file(member).touch()
+        before = member.snapshots()
+        await trial.until(lambda: member.snapshots() > before + 2, "two wrong snapshots")
+        emptied = await trial.member_in_role("follower")
+        await emptied.stop()
+        shutil.rmtree(emptied.dir)
+        emptied.start()
+        since, clients = time.monotonic(), trial.clients[trial.members.index(emptied)]
+        await trial.until(lambda: clients.is_served("write", since), "a write on the emptied member")
+
+
 class LongCall(Fault):
     """Each call of `callback` is right, but only computes for one and a half timeouts."""
 
@@ -191,6 +206,10 @@ async def restarts_once(trial):
     assert trial.faulty[0].restarts <= 1, f"it has restarted {trial.faulty[0].restarts} times"
 
 
+async def leader_does_not_restart(trial):
+    assert not trial.faulty[0].restarts
+
+
 async def nobody_restarts(trial):
     assert not any(member.restarts for member in trial.members)
 
@@ -265,6 +284,8 @@ class ReceivedSnapshots(Rows):
               flags=SHORT_LOG, trouble="wrong_load", brief=kind == "view") for kind in ("plain", "view", "disk")),
         *(Row(f"{kind}:receipt:refused:follower:once", fault=lambda: OnReceipt("refused", "damage"), flags=SHORT_LOG,
               history="ended", brief=kind == "plain") for kind in ("plain", "disk")),
+        Row("plain:receipt:wrong_source:leader:once", fault=lambda: SendsWrongly("wrong_save"), flags=SHORT_LOG,
+            after=leader_does_not_restart, brief=True),
         Row("plain:receipt:too_new:follower:lasting", fault=lambda: OnReceipt("too_new", None, True), flags=SHORT_LOG,
             trouble="old_engine", during=restarts_once, after=blames_no_snapshot, brief=True),
         Row("view:receipt:no_memory:follower:seconds", fault=lambda: OnReceipt("no_memory"), flags=SHORT_LOG,

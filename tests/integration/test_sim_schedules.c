@@ -130,6 +130,7 @@ TEST(wrong_content)
 {
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
+    found("wrong_snapshot", "load_before_delete", SAFETY);
     expect(GREEN, LAGS, "--schedule tests/sim/schedules/lagging_voter.sched");
     seeds_pass("later_dispute", GREEN_SEEDS);
     seeds_pass("reload_again", GREEN_SEEDS);

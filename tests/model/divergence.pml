@@ -5,7 +5,8 @@
  * A replica may compute an entry wrongly, or be left with a wrong state by a rollback. Its digests
  * are wrong from that entry on. Any entry may be compared at any time, and a reply counts for ever,
  * also after its sender has given up that state. Probation never ends for want of a leader here.
- * Replica 0 may at any time compute its state anew, as it does for peers that are blocked.
+ * Replica 0 may at any time compute its state anew, as a suspect does. No snapshot is asked for
+ * unconfirmed here.
  *
  * The assertions are:
  *

@@ -372,6 +372,10 @@ static const struct node *not_converged(const struct world *w)
              excused(n->w, EXCUSE_OLD_DIRECTORY))) {
             continue;
         }
+        /* Nothing mends a diverged voter if no majority has the right state. */
+        if (n->diverged_at != 0 && limit_keeps_wrong(&n->w->nodes[s->id - 1])) {
+            continue;
+        }
         if (!node_up(n) || n->raft == NULL || w->last_ok == NULL ||
             guarded_applied(n) < w->last_ok->index || !guarded_may_ack(n) || n->diverged_at ||
             strcmp(guarded_state(n), "blocked") == 0 || is_missing(n)) {

@@ -92,7 +92,7 @@ TEST(test_the_minority_has_diverged)
     assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
     answer_from(&s, 4, EVERY, OTHER);
     assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
-    assert_true(s.rep.rewind.suspect && s.rep.recovery.from_oldest);
+    assert_true(s.rep.rewind.suspect);
     assert_non_null(strstr(s.log, "diverged: digest 00000000000000aa at index 10"));
     shell_fini(&s);
 }

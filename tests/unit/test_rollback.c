@@ -420,9 +420,13 @@ TEST_WITH(test_abort_after_a_divergence, setup, teardown)
     put_snapshot(n, 8, 2000 + sum_of(8));
     n->s.rep.node.opt.policy = RGUARD_POLICY_ABORT;
     dies(n, diverge_in_child, "policy is abort");
+    assert_int_equal(rguard__markers_load(&n->s.rep.node), 0);
+    rguard__marks_load(&n->s.rep.storage);
     assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, 0, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
+    /* The newer one stays until the older has loaded. */
+    assert_int_equal(rguard__snapshot_in_log(&n->s.rep.storage), 8);
 }
 
 static void behind_the_snapshot(void *user)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* These tests show when a replica trusts a snapshot that it has made or loaded. They cover
- * snapshot/unconfirmed.c, mismatch.c and bad_snapshot.c. */
+ * snapshot/unconfirmed.c, mismatch.c and bad_snapshot.c, and who is suspect. */
 #include "stored_shell.h"
 
 #include <limits.h>
@@ -32,40 +32,56 @@ static void begin(void)
 
 /* ---- a new snapshot -------------------------------------------------------------------------- */
 
-TEST_SHELL(a_snapshot_may_be_sent_only_if_its_digest_was_computed_twice)
+static void hear_blocked(uint64_t peer)
+{
+    rguard__suspect_hear(
+        rep, peer, &(struct rguard_entry_report){.index = ENTRIES, .state = RGUARD_ENTRY_FAILED});
+}
+
+TEST_SHELL(an_unconfirmed_snapshot_is_trusted_only_on_request_and_if_nothing_speaks_against_it)
 {
     enum { SILENT, AGREES, DIFFERS, HAS_FORGOTTEN, PEERS };
-    enum { NO_REPLAY, SAME, OTHER, KEPT_DATABASE, REPLAYS };
-    for (unsigned number = 0; number < PEERS * REPLAYS * 2; number++) {
+    for (unsigned number = 0; number < PEERS * 3 * 2 * 2; number++) {
         unsigned n = number;
-        const unsigned peer = digit(&n, PEERS), replay = digit(&n, REPLAYS);
-        const bool is_full = digit(&n, 2);
+        const unsigned peer = digit(&n, PEERS), blocked = digit(&n, 3);
+        const bool is_asked = digit(&n, 2), is_full = digit(&n, 2);
         struct rguard_confirmation *asked = &rep->peers.confirmation;
         begin();
-        if (replay != NO_REPLAY) {
-            rguard__first_result_keep(rep);
-            digest = replay == OTHER ? OTHER_DIGEST : DIGEST;
-            restart();
-            open_engine();
-            s.raft.last_applied = 0;
-            rep->apply.durable.kept = replay == KEPT_DATABASE ? ENTRIES : 0;
-            rguard__first_result_resume(rep);
-            s.raft.last_applied = ENTRIES;
+        for (unsigned i = 0; i < blocked; i++) {
+            hear_blocked(2 + i);
         }
+        rguard__unconfirmed_is_asked_for(&rep->unconfirmed, is_asked ? rguard__now(&rep->node) : 0);
         rep->full.now = is_full;
         rguard__snapshot_confirm(rep, ENTRIES);
         asked->state = peer == AGREES ? RGUARD_CONFIRMATION_GIVEN : asked->state;
         asked->replies.other = peer == DIFFERS;
         asked->replies.unknown = peer == HAS_FORGOTTEN;
-        /* A replay repeats an error that has a lasting cause, so a peer outweighs it. */
-        const bool is_confirmed = peer == AGREES || (replay == SAME && peer != DIFFERS);
-        const bool is_withheld = !is_confirmed && is_full && peer == HAS_FORGOTTEN;
+        const bool is_last = is_asked && peer != DIFFERS;
+        const bool is_trusted = peer == AGREES || (is_last && blocked < 2);
+        const bool is_withheld = !is_trusted && (is_last || (is_full && peer == HAS_FORGOTTEN));
         assert_case(number, rguard__snapshot_decide(rep, false),
-                    is_confirmed  ? RGUARD_SNAPSHOT_TRUST
+                    is_trusted    ? RGUARD_SNAPSHOT_TRUST
                     : is_withheld ? RGUARD_SNAPSHOT_WITHHOLD
                                   : RGUARD_SNAPSHOT_DISCARD);
         assert_case(number, rguard__first_withheld(&rep->storage), is_withheld ? ENTRIES : 0);
     }
+}
+
+TEST_SHELL(a_suspicion_outlasts_a_restart_and_ends_when_a_peer_shows_the_digest)
+{
+    begin();
+    hear_blocked(2);
+    assert_int_equal(rguard__suspect_entry(rep), 0);
+    hear_blocked(3);
+    rguard__suspect_tick(rep);
+    restart();
+    open_engine();
+    assert_int_equal(rguard__suspect_entry(rep), ENTRIES);
+    rep->peers.agreement.shared_at = ENTRIES;
+    rguard__suspect_tick(rep);
+    restart();
+    open_engine();
+    assert_int_equal(rguard__suspect_entry(rep), 0);
 }
 
 static struct rguard_put put;
@@ -119,7 +135,7 @@ TEST_SHELL(a_load_with_another_digest_is_refused_whichever_version_has_saved_it)
     }
 }
 
-TEST_SHELL(a_crash_in_a_load_bars_an_own_snapshot_only_the_second_time_and_a_peers_at_once)
+TEST_SHELL(a_crash_in_a_load_bars_an_own_snapshot_only_the_second_time)
 {
     for (unsigned number = 0; number < 2 * 2; number++) {
         unsigned n = number;
@@ -129,40 +145,33 @@ TEST_SHELL(a_crash_in_a_load_bars_an_own_snapshot_only_the_second_time_and_a_pee
                                                      (is_again ? RGUARD__CRASH_LOADING_AGAIN : 0),
                                             .snapshot = ENTRIES,
                                             .sender = is_received ? 2 : 0};
-        const struct rguard_transfer offer = {.index = ENTRIES};
         begin();
         rep->node.state.phase = RGUARD_PHASE_OPENED;
         assert_int_equal(rguard__follow_crash_file(rep, &crash), 0);
         rguard__bad_snapshot_load(rep);
         assert_case(number, rguard__snap_may(&rep->storage.snaps, ENTRIES, RGUARD_USE_LOAD),
                     !is_again);
-        assert_case(number, rguard__bad_snapshot_offer(rep, 2, &offer), is_received);
-        assert_case(number, last_frame(2, RGUARD_FRAME_WANT) != NULL, is_received);
-        /* The fault may have been this member's, so the next offer is taken. */
-        assert_case(number, rguard__bad_snapshot_offer(rep, 2, &offer), false);
     }
 }
 
-TEST_SHELL(a_member_that_has_diverged_since_a_load_waits_a_while_for_another_sender)
+TEST_SHELL(the_next_process_knows_how_the_load_of_a_members_snapshot_has_ended)
 {
-    for (unsigned number = 0; number < 2 * 2 * 2; number++) {
-        unsigned n = number;
-        const bool has_diverged = digit(&n, 2), has_choice = digit(&n, 2);
-        const uint64_t sender = 2 + digit(&n, 2);
-        const struct rguard_transfer offer = {.index = ENTRIES};
+    enum { MATCHES, MISMATCHES, IS_REFUSED, LACKS_MEMORY, NEVER_RETURNS, ENDS };
+    static const int statuses[ENDS] = {0, RGUARD_ECHECKSUM, -EINVAL, -ENOMEM};
+    for (unsigned end = 0; end < ENDS; end++) {
         begin();
-        rguard__bad_snapshot_installed(rep, 2);
-        restart();
-        open_engine();
-        rguard__bad_snapshot_load(rep);
-        rep->node.divergence.index = has_diverged ? ENTRIES : 0;
-        if (!has_choice) {
-            disconnect(sender == 2 ? 3 : 2);
+        rep->state_fetch.source = 2;
+        rep->transfers.loader.index = ENTRIES;
+        rguard__received_load_begins(rep);
+        if (end != NEVER_RETURNS) {
+            rguard__received_load_ends(rep, statuses[end], end == MISMATCHES);
         }
-        assert_case(number, rguard__bad_snapshot_offer(rep, sender, &offer),
-                    has_diverged && has_choice && sender == 2);
-        wait_timeouts(11);
-        assert_case(number, rguard__bad_snapshot_offer(rep, sender, &offer), false);
+        restart();
+        rguard__bad_snapshot_load(rep);
+        const struct rguard_fetch_round round = rep->state_fetch.round;
+        assert_case(end, round.turns, end != MATCHES);
+        assert_case(end, round.failed, end == MATCHES || end == LACKS_MEMORY ? 0 : ENTRIES);
+        assert_case(end, round.has_erred, end != MATCHES && end != MISMATCHES);
     }
 }
 

@@ -63,7 +63,7 @@ enum rguard_judgement {
 
     /* After the last two, the result is given up, and the entry counts as one that keeps failing. */
 
-    /* Every majority has a voter that needs the state before the entry (state_source.c). */
+    /* Every majority has a voter that needs the state before the entry (disputed.c). */
     RGUARD_JUDGE_GIVE_WAY,
     /* No majority can have the same digest any more. */
     RGUARD_JUDGE_GIVE_UP,

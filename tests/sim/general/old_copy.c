@@ -92,6 +92,7 @@ bool old_copy_step(struct node *n, const struct step *s)
     if (s->kind == STEP_COPY) {
         take_copy(n);
     } else if (s->kind == STEP_PUT_BACK) {
+        n->remedies.snapshot[0] = '\0'; /* The step may take that file away. */
         put_back(n, (enum volume)s->arg[1], s->arg[2] * MS);
     }
     return s->kind == STEP_COPY || s->kind == STEP_PUT_BACK;

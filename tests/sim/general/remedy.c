@@ -9,7 +9,7 @@
  *
  * Invariant: what counts as intact follows from the steps, and never from what a replica has found. A
  * fault counts only for the members that it has struck, and for those that have loaded their state. */
-#include "tests/sim/sim.h"
+#include "tests/sim/sim_guarded_internal.h"
 
 #include <raftguard/wal.h>
 #include <stdlib.h>
@@ -50,6 +50,34 @@ static void judge_files(struct node *n)
         world_fail(n->w, RUN_SAFETY, "node %u has no state, and gives up the intact %s",
                    (unsigned)n->id, r->snapshot);
     }
+}
+
+WRAP(bool, rguard__load_compare, rguard_replica *rep, uint64_t index,
+     const struct rguard_recorded *saved, bool is_own)
+{
+    const bool matches = __real_rguard__load_compare(rep, index, saved, is_own);
+    struct node *n = rep->node.env.user;
+    n->remedies.matched = matches ? index : UINT64_MAX;
+    return matches;
+}
+
+/* Whatever has struck a node, its newer snapshots go only for a load that has matched, or for a rejected entry. */
+WRAP(void, rguard__snapshot_drop_after, struct rguard_storage *st, uint64_t index)
+{
+    struct node *n = guarded_running();
+    /* An engine in memory starts with the empty state, without a load. */
+    const bool starts_empty = index == 0 && n->booting;
+    const bool is_rejected = replica_of(n)->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED;
+    const char *name;
+    for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
+        const bool goes =
+            strncmp(name, "snapshot-", 9) == 0 && strtoull(name + 9, NULL, 10) > index;
+        if (goes && n->remedies.matched != index && !starts_empty && !is_rejected) {
+            world_fail(n->w, RUN_SAFETY, "node %u gives up %s before an older one has loaded",
+                       (unsigned)n->id, name);
+        }
+    }
+    __real_rguard__snapshot_drop_after(st, index);
 }
 
 void remedy_observe(struct node *n)

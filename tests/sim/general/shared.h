@@ -163,6 +163,8 @@ struct remedies
     bool has_state;     /* It had a right state after its last event. */
     uint64_t applied;   /* That state was at this entry. */
     char snapshot[64];  /* This file was its newest snapshot when it last had a state, or "". */
+    /* Its last load was of the snapshot at this index, or has mismatched if that is UINT64_MAX. */
+    uint64_t matched;
     /* Its database was intact when so many faults outside the engine had ended its last processes. */
     unsigned outside_faults;
     /* This says what its next process has to do with that database. */
