@@ -100,19 +100,20 @@ class SavedWrongly(Running):
         member.start()
 
 
-class SendsWrongly(Running):
-    """All snapshots of the leader are wrong, and a follower has lost its directory."""
+class SentWrongly(Running):
+    """The member has lost its directory, and all snapshots of the leader are wrong until it serves again."""
 
     async def set_up(self, trial, member):
-        self.file(member).touch()
-        before = member.snapshots()
-        await trial.until(lambda: member.snapshots() > before + 2, "two wrong snapshots")
-        emptied = await trial.member_in_role("follower")
-        await emptied.stop()
-        shutil.rmtree(emptied.dir)
-        emptied.start()
-        since, clients = time.monotonic(), trial.clients[trial.members.index(emptied)]
+        leader = await trial.member_in_role("leader")
+        self.file(leader).touch()
+        before = leader.snapshots()
+        await trial.until(lambda: leader.snapshots() > before + 2, "two wrong snapshots")
+        await member.stop()
+        shutil.rmtree(member.dir)
+        member.start()
+        since, clients = time.monotonic(), trial.clients[trial.members.index(member)]
         await trial.until(lambda: clients.is_served("write", since), "a write on the emptied member")
+        self.file(leader).unlink()
 
 
 class LongCall(Fault):
@@ -206,10 +207,6 @@ async def restarts_once(trial):
     assert trial.faulty[0].restarts <= 1, f"it has restarted {trial.faulty[0].restarts} times"
 
 
-async def leader_does_not_restart(trial):
-    assert not trial.faulty[0].restarts
-
-
 async def nobody_restarts(trial):
     assert not any(member.restarts for member in trial.members)
 
@@ -284,8 +281,8 @@ class ReceivedSnapshots(Rows):
               flags=SHORT_LOG, trouble="wrong_load", brief=kind == "view") for kind in ("plain", "view", "disk")),
         *(Row(f"{kind}:receipt:refused:follower:once", fault=lambda: OnReceipt("refused", "damage"), flags=SHORT_LOG,
               history="ended", brief=kind == "plain") for kind in ("plain", "disk")),
-        Row("plain:receipt:wrong_source:leader:once", fault=lambda: SendsWrongly("wrong_save"), flags=SHORT_LOG,
-            after=leader_does_not_restart, brief=True),
+        Row("plain:receipt:wrong_source:follower:once", fault=lambda: SentWrongly("wrong_save"), flags=SHORT_LOG,
+            brief=True),
         Row("plain:receipt:too_new:follower:lasting", fault=lambda: OnReceipt("too_new", None, True), flags=SHORT_LOG,
             trouble="old_engine", during=restarts_once, after=blames_no_snapshot, brief=True),
         Row("view:receipt:no_memory:follower:seconds", fault=lambda: OnReceipt("no_memory"), flags=SHORT_LOG,

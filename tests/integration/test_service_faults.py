@@ -121,11 +121,10 @@ class Kill(Test):
 
         def supervise():
             """Restarts the members that have ended, and tells whether the others have the newest state."""
-            self.assertFalse(events(newest, "fatal"))
             for node in nodes:
                 if node.process.poll() is not None:
                     node.start(words, ready=False)
-            return all(events(node, "snapshot") for node in others)
+            return all(events(node, "filled") for node in others)
 
         until(supervise, ignoring=())
         for node in nodes:

@@ -4,6 +4,7 @@
 
 #include "shell.h"
 #include "unit.h"
+#include "wal/disk/data_dir.h"
 
 #define EVERY 10u
 #define OWN   0xaau
@@ -29,7 +30,7 @@ static void apply_up_to(struct shell *s, uint64_t index)
 static void start(struct shell *s, unsigned n)
 {
     shell_init(s, 1, n);
-    assert_int_equal(rguard__disk_open(dir, "sync", &s->rep.node.disk), 0);
+    shell_open(s, dir, "sync");
     s->rep.apply.engine.digest = any_digest;
     s->rep.apply.digests.every = EVERY;
     s->rep.node.opt.policy = RGUARD_POLICY_REWIND;
@@ -93,6 +94,7 @@ TEST(test_the_minority_has_diverged)
     answer_from(&s, 4, EVERY, OTHER);
     assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
     assert_true(s.rep.rewind.suspect);
+    assert_int_equal(rguard__marker(&s.rep.node, RGUARD_MARKER_DOUBTED), 1);
     assert_non_null(strstr(s.log, "diverged: digest 00000000000000aa at index 10"));
     shell_fini(&s);
 }

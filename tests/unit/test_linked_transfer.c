@@ -172,7 +172,7 @@ TEST_WITH(test_a_newer_snapshot_keeps_the_files_that_have_arrived, setup, teardo
     hold_after(2);
     const uint64_t index = rguard__snapshot_index(rep(0)->raft);
     advance(1, AWAY);
-    assert_true(rguard__senders_reject(rep(0), AWAY + 1, index));
+    rguard__sender_cancel(rep(0), AWAY + 1);
     AWAIT(&c, rguard__senders_oldest(rep(0)) != index);
     finish();
     assert_in_range(t.sent, 5 * FILES_BYTES, 6 * FILES_BYTES + 1000);

@@ -474,6 +474,8 @@ TEST_WITH(test_failure_after_a_divergence, setup, teardown)
     put_snapshot(n, 3, sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8));
     dies(n, diverge_without_memory, "the state cannot be rebuilt");
+    assert_int_equal(rguard__markers_load(&n->s.rep.node), 0);
+    rguard__marks_load(&n->s.rep.storage);
     assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, 0, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
