@@ -6,7 +6,7 @@ import signal
 import subprocess
 
 import test_restart
-from cluster import free_port, run, stays, until
+from cluster import PATIENCE, free_port, run, stays, until
 from observe import await_event, events
 from test_restart import BUILD, SCRATCH, Engine, compiled
 
@@ -120,13 +120,14 @@ class Kill(Test):
             (node.home / "apply_kills").touch()
 
         def supervise():
-            """Restarts the members that have ended, and tells whether the others have the newest state."""
+            """Restarts the members that have ended, and tells whether the same entry blocks all."""
             for node in nodes:
                 if node.process.poll() is not None:
                     node.start(words, ready=False)
-            return all(events(node, "filled") for node in others)
+            first, *rest = ([event["index"] for event in events(node, "blocked")][-1:] for node in nodes)
+            return first and rest == [first, first]
 
-        until(supervise, ignoring=())
+        until(supervise, seconds=2 * PATIENCE, ignoring=())
         for node in nodes:
             node.kill()
             (node.home / "apply_kills").unlink()

@@ -283,7 +283,8 @@ TEST(test_disagreement_ends_the_process)
     assert_true(died_of(forked(disagree, &s, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "diverged"));
     assert_non_null(strstr(text, "the process ends"));
-    assert_int_equal(sh_count_names(dir, "snapshot-"), 0);
+    assert_int_equal(sh_count_names(dir, "snapshot-"), 1);
+    assert_int_equal(rguard__marked_verdict(dir, 8), RGUARD_SNAP_DOUBTED);
     shell_fini(&s);
     assert_int_equal(sh_remove_dir(dir), 0);
 }

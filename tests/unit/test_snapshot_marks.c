@@ -11,7 +11,7 @@ static void assert_withheld_from(uint64_t first)
     for (int run = 0; run < 2; run++) {
         assert_int_equal(rguard__first_withheld(&rep->storage), first);
         restart();
-        rguard__divergence_load(rep);
+        rguard__marks_load(&rep->storage);
     }
     for (uint64_t index = 1; index <= ENTRIES; index++) {
         assert_int_equal(rguard__marked_verdict(stored.dir, index),
