@@ -44,6 +44,8 @@ bool rguard__hears_all(const struct rguard_peers *ps, uint64_t peer);
 bool rguard__hears(const struct rguard_peers *ps, uint64_t peer, uint64_t member);
 /* Tells whether the follower @peer has said that it hears a member that this leader does not. */
 bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer);
+/* Notes that this node's connection to @peer has come @up, or has ended. */
+void rguard__hearing_on_connection(struct rguard_peers *ps, uint64_t peer, bool up);
 /* Notes which members this node does not hear, and on a leader compares that with what its followers
  * have said. Call it at every tick. */
 void rguard__hearing_tick(struct rguard_peers *ps);
