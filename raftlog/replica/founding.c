@@ -25,6 +25,7 @@
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
+#include <inttypes.h>
 #include <stdlib.h>
 
 static const struct raft_snapshot first = {.index = RGUARD_FIRST_STATE_INDEX,
@@ -98,6 +99,9 @@ int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
     if (rv == 0 && is_first && (start != RGUARD_START_AGAIN || !has_position)) {
         rv = rguard__check_vacancy(rep, copies, !has_position && !ap->durable.is_said_empty, errmsg,
                                    cap);
+    }
+    if (rv == 0 && rep->peers.founding.from_state) {
+        rv = rguard__check_save_pause(rep, errmsg, cap);
     }
     if (rv == 0) {
         rguard__durable_accept(ap);
@@ -222,6 +226,25 @@ static int write_view(struct rguard_apply *ap, uint64_t index, rguard_stream *ou
                      ap->engine.view_close(ap->engine.user, ap->view.handle));
     }
     return rv;
+}
+
+int rguard__check_save_pause(const rguard_replica *rep, char *errmsg, size_t cap)
+{
+    const struct rguard__end end = rguard__ends_in(&rep->apply.guard, RGUARD__TASK_SAVE);
+    if (!rguard__snapshot_waits(end.count)) {
+        return 0;
+    }
+    const uint64_t ago_ms = rguard__save_ended_ago_ms(rep),
+                   ms = rguard__delay_ms(&rep->node, RGUARD_DELAY_SNAPSHOT_AFTER_CRASH,
+                                         end.count - 2);
+    if (ago_ms >= ms) {
+        return 0;
+    }
+    return rguard__fail(errmsg, cap, -EAGAIN,
+                        "this start has to save the engine's state, and %s has ended the process "
+                        "%u times in a row: fix the engine, or start it again in %" PRIu64 " s",
+                        rguard__callback_name((enum rguard__callback)end.callback), end.count,
+                        (ms - ago_ms + 999) / 1000);
 }
 
 int rguard__write_now(struct rguard_apply *ap, uint64_t index, rguard_stream out)

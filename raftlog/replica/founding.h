@@ -17,6 +17,9 @@ int rguard__refuse_unless_empty(void *replica, bool *has_copy, char *errmsg, siz
 int rguard__found_from_state(rguard_replica *rep, const struct raft_configuration *conf,
                              char *errmsg, size_t cap);
 
+/* Fails a start that has to save the state with -EAGAIN, during the pause after saves that have ended the
+ * process (storage/backoff.h). */
+int rguard__check_save_pause(const rguard_replica *rep, char *errmsg, size_t cap);
 /* These two save the state before libraft runs. The first only writes it to @out. The second stores it as the snapshot @s, with
  * the checks that any snapshot gets. */
 int rguard__write_now(struct rguard_apply *ap, uint64_t index, rguard_stream out);

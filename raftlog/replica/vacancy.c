@@ -439,26 +439,6 @@ static int check_against_copy(rguard_replica *rep, bool is_new, char *errmsg, si
     return rep->peers.founding.from_state ? 0 : rguard__refuse_content(&rep->apply, errmsg, cap);
 }
 
-/* A save that keeps ending the process waits as any snapshot does (storage/backoff.h). No start can go on without it. */
-static int check_pause(const rguard_replica *rep, char *errmsg, size_t cap)
-{
-    const struct rguard__end end = rguard__ends_in(&rep->apply.guard, RGUARD__TASK_SAVE);
-    if (!rguard__snapshot_waits(end.count)) {
-        return 0;
-    }
-    const uint64_t ago_ms = rguard__save_ended_ago_ms(rep),
-                   ms = rguard__delay_ms(&rep->node, RGUARD_DELAY_SNAPSHOT_AFTER_CRASH,
-                                         end.count - 2);
-    if (ago_ms >= ms) {
-        return 0;
-    }
-    return rguard__fail(errmsg, cap, -EAGAIN,
-                        "this start has to save the engine's state, and %s has ended the process "
-                        "%u times in a row: fix the engine, or start it again in %" PRIu64 " s",
-                        rguard__callback_name((enum rguard__callback)end.callback), end.count,
-                        (ms - ago_ms + 999) / 1000);
-}
-
 /* Tells whether the copy "kept" has just what the engine has. */
 static bool is_copied(rguard_replica *rep)
 {
@@ -499,7 +479,7 @@ int rguard__check_vacancy(rguard_replica *rep, struct rguard_copies c, bool is_u
 {
     const bool founds = rep->peers.founding.from_state;
     const bool compares = rguard__is_interrupted(c) || (is_unknown && !founds);
-    int rv = compares || founds || c.has_refused ? check_pause(rep, errmsg, cap) : 0;
+    int rv = compares || founds || c.has_refused ? rguard__check_save_pause(rep, errmsg, cap) : 0;
     if (rv == 0 && c.has_refused) {
         return check_against_copy(rep, false, errmsg, cap);
     }
