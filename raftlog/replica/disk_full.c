@@ -360,6 +360,37 @@ static void commit_kept_state(rguard_replica *rep, struct raft_message *m)
     a->prev_log_term = rguard__log_term(rep->raft, kept);
 }
 
+/* Tells whether the leader that has sent @a has waited an election timeout for this node to store its first entry. */
+static bool holds_up_first_commit(rguard_replica *rep, const struct raft_append_entries *a)
+{
+    struct rguard_disk_full *f = &rep->full;
+    const uint64_t now = rguard__now(&rep->node), last = rguard__log_last(rep->raft);
+    if (a->term > f->leader_term) {
+        f->leader_term = a->term;
+        f->leader_since_ms = now;
+    }
+    /* This log has the leader's first entry already. */
+    if (rguard__log_term(rep->raft, last) >= a->term) {
+        return false;
+    }
+    /* The leader commits without this node. */
+    if (a->leader_commit > last) {
+        return false;
+    }
+    return now - f->leader_since_ms >= rep->node.opt.election_ms;
+}
+
+/* Returns how much space there is for the entries in @a. Nothing is applied before a leader's first commit, so no
+ * snapshot may come to free the log. That entry may therefore take a segment of the space that is kept for one. */
+static uint64_t space_for(rguard_replica *rep, const struct raft_append_entries *a)
+{
+    const uint64_t space = rguard__log_space(&rep->storage, UINT32_MAX),
+                   segment = rguard__segment_bytes(&rep->storage);
+    const bool has_segment =
+        !rguard_wal_is_full(rep->node.wal) && rguard__disk_space(&rep->storage) >= segment;
+    return holds_up_first_commit(rep, a) && has_segment ? MAX(space, segment) : space;
+}
+
 /* Without its entries the message is a heartbeat. The leader hears of the free space before it gets
  * the answer to that. */
 void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
@@ -368,7 +399,7 @@ void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
     if (m->type != RAFT_IO_APPEND_ENTRIES || !rep->full.now) {
         return;
     }
-    const uint64_t space = rguard__log_space(&rep->storage, UINT32_MAX);
+    const uint64_t space = space_for(rep, a);
     rep->full.leader_commit = a->leader_commit;
     commit_kept_state(rep, m);
     rguard__rpc_keep_entries(m, that_fit(rep, a, space));
