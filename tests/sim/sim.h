@@ -151,6 +151,7 @@ struct node
     int64_t rate_ppm; /* The node's clock runs fast by this many parts per million. */
     vtime rate_since;
     uint64_t local_at_since; /* The node's clock showed this many ns at rate_since. */
+    uint64_t clock_reached;  /* It showed this many ns when the last process ended. */
     vtime paused_until;
     /* The apply of each entry after @slow_after, and up to @slow_last, takes this many ms. */
     uint64_t apply_ms, slow_after, slow_last;

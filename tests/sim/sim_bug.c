@@ -244,6 +244,14 @@ static int strike(struct node *n, struct bug *b)
     }
 }
 
+/* Tells whether this is the first try of @n since the error @b has had its time to pass. */
+static bool is_awaited_try(const struct node *n, const struct bug *b)
+{
+    const uint64_t due = b->first_struck[n->id - 1] + ERROR_MS * MS;
+    return b->kind == BUG_ERROR && b->strikes[n->id - 1] > 0 && b->last_struck[n->id - 1] < due &&
+           node_clock(n) >= due;
+}
+
 int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool replays,
               void **result)
 {
@@ -259,7 +267,7 @@ int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool 
         oracle_rejection_awaited(n, index);
     }
     const bool strikes = (b->running & bit) != 0 && sim_below(&all->random, 100) < b->percent;
-    oracle_bug_tried(n, index, strikes);
+    oracle_bug_tried(n, index, strikes, is_awaited_try(n, b));
     b->failures[n->id - 1] = strikes ? b->failures[n->id - 1] + 1 : 0;
     const bool differs = strikes && b->kind == BUG_DIFFERS && (b->chosen & bit) != 0;
     int rv = differs ? apply_differently(n, index, cmd, result)
@@ -351,15 +359,17 @@ static bool may_need_force(const struct node *leader)
     return may;
 }
 
-/* Returns true if a machine is lost for good, and no running member has applied more than @leader. */
+/* Returns true if a machine is lost for good or has diverged, and no other running member has applied more than @leader. */
 static bool has_lost_its_source(const struct node *leader)
 {
     bool has_lost = false;
     for (const struct node *x = leader->w->nodes; x < leader->w->nodes + leader->w->n; x++) {
-        if (node_up(x) && x->raft != NULL && guarded_applied(x) > guarded_applied(leader)) {
+        const bool is_further =
+            node_up(x) && x->raft != NULL && guarded_applied(x) > guarded_applied(leader);
+        if (is_further && x->diverged_at == 0) {
             return false;
         }
-        has_lost = has_lost || x->lasting.is_lost;
+        has_lost = has_lost || x->lasting.is_lost || is_further;
     }
     return has_lost;
 }

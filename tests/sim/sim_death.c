@@ -246,7 +246,8 @@ struct history
     /* The present series is at this entry, or 0, and after so many such starts. */
     uint64_t failing;
     uint32_t starts;
-    /* The entry has last failed at this time, and so many tries have come after a long pause. */
+    /* The entry has last failed at this time. So many tries have come after a long pause, or have been
+     * the one that shows whether an error has passed in its time. */
     vtime failed_at;
     unsigned late_tries;
     /* A process last ended for a re-sync at this time, and so many of those have been hindered. */
@@ -382,14 +383,14 @@ static unsigned terms(const struct node *n)
     return (unsigned)n->raft->current_term;
 }
 
-void oracle_bug_tried(const struct node *n, uint64_t index, bool strikes)
+void oracle_bug_tried(const struct node *n, uint64_t index, bool strikes, bool is_awaited)
 {
     struct history *h = history_of(n);
     const uint32_t starts = n->boot - h->failed_applies;
     if (strikes) {
         h->bug_series += h->failing != index || h->starts != starts;
-        h->late_tries +=
-            h->failing == index && n->w->now >= h->failed_at + LATE_TRY * n->w->election;
+        h->late_tries += is_awaited || (h->failing == index &&
+                                        n->w->now >= h->failed_at + LATE_TRY * n->w->election);
         h->failed_at = n->w->now;
         h->failing = index;
         h->starts = starts;

@@ -16,6 +16,7 @@
 #include <errno.h>
 #include <raftguard/failpoint.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define BOOT_TRIES 6
 /* After so many starts, a supervisor leaves an election timeout between two. Each dead process leaks its memory. */
@@ -199,6 +200,7 @@ static void gone(struct node *n)
     n->engine = NULL;
     n->sut = NULL;
     n->channel = NULL;
+    n->clock_reached = node_clock(n) + n->busy_until - MIN(n->busy_until, n->w->now);
     n->paused_until = n->busy_until = 0;
     heap_next_image(n, false);
     n->crash_ops = 0;
@@ -322,6 +324,8 @@ void node_boot(struct node *n)
         world_at(n->w, n->start_ends + n->w->election, EV_BOOT, n);
         return;
     }
+    /* The last process may have ended in an event that had taken its clock beyond the present. */
+    n->local_at_since += roundup(n->clock_reached - MIN(n->clock_reached, node_clock(n)), MS);
     stale_lay(n, false);
     /* A start on a short disk trims the log before anybody can observe that. */
     n->has_trimmed_log |= sim_disk_room(n->disk) != UINT64_MAX;

@@ -277,8 +277,14 @@ static bool is_missing(const struct node *n)
            ((n->emptied || n->w->empty_majority) && !votes);
 }
 
+static bool is_more_up_to_date(const struct raft *a, const struct raft *b)
+{
+    const uint64_t of_a = rguard__log_term(a, log_last(a)), of_b = rguard__log_term(b, log_last(b));
+    return of_a != of_b ? of_a > of_b : log_last(a) > log_last(b);
+}
+
 /* Returns true if the cluster has no majority left. Removals can cause that although the disks were
- * lost within the budget, which is no defect. The longest log decides who the voters are. */
+ * lost within the budget, which is no defect. The most up-to-date log decides who the voters are. */
 static bool majority_is_broken(const struct world *w)
 {
     const struct raft *best = NULL;
@@ -286,7 +292,7 @@ static bool majority_is_broken(const struct world *w)
     for (unsigned i = 0; i < w->n; i++) {
         const struct raft *r =
             node_up(&w->nodes[i]) && w->nodes[i].foreign == 0 ? w->nodes[i].raft : NULL;
-        if (r != NULL && (best == NULL || log_last(r) > log_last(best))) {
+        if (r != NULL && (best == NULL || is_more_up_to_date(r, best))) {
             best = r;
         }
     }

@@ -254,12 +254,16 @@ static bool needs_snapshot(const struct node *n)
 static void note_slow_member(struct node *n)
 {
     if (has_full_backlog(n) || needs_snapshot(n) || n->filled_in_term != 0) {
-        n->lasting.behind_at = n->w->now;
+        n->lasting.behind_at = MAX(n->lasting.behind_at, n->w->now);
+    }
+    /* A snapshot may also replace a backlog, and its load follows the last chunk. */
+    if (guarded_receives(n)) {
+        n->lasting.behind_at = n->w->now + cost_on(n, n->w->schedule->setup.load_ms * MS);
     }
 }
 
 /* A full disk is freed by a snapshot, which only the slow member may be able to confirm. A member that waits for that
- * snapshot cannot stand in for it. */
+ * snapshot cannot stand in for it, and neither can one that was down. */
 bool lasting_needs_slow_member(struct world *w, vtime since)
 {
     vtime short_at = 0;
@@ -269,6 +273,7 @@ bool lasting_needs_slow_member(struct world *w, vtime since)
     uint32_t slow = 0, waiting = 0;
     FOR_EACH_NODE (n, w) {
         waiting |= (uint32_t)(short_at >= MAX(since, 1) && needs_snapshot(n)) << n->id;
+        waiting |= (uint32_t)(n->lasting.lag == 0 && n->start_ends > since) << n->id;
         const bool is_deaf = cost_on(n, n->lasting.lag) > w->election;
         const bool is_behind = MAX(n->lasting.behind_at, short_at) >= MAX(since, 1);
         slow |= (uint32_t)(n->lasting.lag != 0 && (is_deaf || is_behind)) << n->id;

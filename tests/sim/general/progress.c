@@ -152,13 +152,16 @@ static bool lacks_majority(struct phase *p, const struct node *n)
     return lacks;
 }
 
-/* Returns true if a bound was missed because the members hold their queries back, and one of them cannot end that. */
-static bool holds_queries(struct phase *p)
+/* Returns true if a bound was missed because the members hold their queries back, while a voter is slow or cut off, or
+ * has been down since the time @since. */
+static bool holds_queries(struct phase *p, vtime since)
 {
     struct world *w = p->w;
     bool has_absentee = lasting_has_fault(w);
+    const struct raft_configuration *members = world_members(w);
     FOR_EACH_NODE (n, w) {
-        has_absentee = has_absentee || (!node_up(n) && n->sharing.query_boot != 0);
+        const bool votes = members == NULL || rguard__conf_votes(members, n->id);
+        has_absentee = has_absentee || (votes && (!node_up(n) || n->start_ends > since));
     }
     const bool holds = w->shared.ends_by_query > 1 &&
                        w->now < w->shared.query_end + HOLD_TIMEOUTS * w->election + p->answer &&
@@ -173,7 +176,7 @@ static bool holds_queries(struct phase *p)
 /* Returns true if a stated limit explains why @n, which has waited since the time @since, has missed a bound. */
 static bool may_be_late(struct phase *p, struct node *n, vtime since)
 {
-    return lacks_handover(p, n, since) || lacks_majority(p, n) || holds_queries(p);
+    return lacks_handover(p, n, since) || lacks_majority(p, n) || holds_queries(p, since);
 }
 
 /* Returns when the call is late that the caller of @n has first made at the time @since. It may have been sent on
@@ -400,7 +403,7 @@ static void recover(struct phase *p)
         if (w->now <= from + bound || awaits_verdict) {
             continue;
         }
-        if (restores_majority(p) || help(p, judged) || holds_queries(p)) {
+        if (restores_majority(p) || help(p, judged) || holds_queries(p, w->now)) {
             from = w->now;
         } else if (!limit_hides_dead_link(w)) {
             give_up(p, judged, bound);
@@ -412,7 +415,7 @@ static void recover(struct phase *p)
     }
     p->answer = bound_answer(w->schedule);
     p->follows_faults = false;
-    p->has_latent_damage = damage_may_be_latent(w);
+    p->has_latent_damage = damage_may_be_latent(w) || spared_may_yet_rebuild(w);
     p->alarms = w->alarms;
 }
 

@@ -135,8 +135,11 @@ static void crash_in_load(struct node *n, uint64_t index)
     struct world *w = n->w;
     s->crashes_since = s->crashed_at == index ? s->crashes_since : w->now;
     s->crashes = s->crashed_at == index ? s->crashes + 1 : 1;
+    s->senders = (s->crashed_at == index ? s->senders : 0) | 1u << guarded_sender(n);
     s->crashed_at = index;
-    unsigned most = 2 * (n->boot - MIN(s->ends, n->boot - 1));
+    /* Each member's snapshot at that index is a file of its own. */
+    unsigned most =
+        2 * (n->boot - MIN(s->ends, n->boot - 1) + (unsigned)__builtin_popcount(s->senders) - 1);
     for (vtime at = w->election; at < w->now - s->crashes_since;
          at += MIN(at, LONGEST_PAUSE * w->election)) {
         most++;

@@ -80,6 +80,8 @@ struct sharing
     uint32_t query_boot; /* A deadly query has ended the process of this boot. */
     /* The load of the snapshot at this index has crashed so often in a row, first at this time. */
     uint64_t crashed_at;
+    uint32_t
+        senders; /* This bit set of members has sent that snapshot. Bit 0 is for the node's own. */
     unsigned crashes;
     vtime crashes_since;
 };
@@ -210,6 +212,8 @@ bool spared_lately(const struct node *n);
 /* Tells whether @n has kept its database over two faults, and has to rebuild it now, because a majority of the
  * voters is ready without it and has no lasting fault. */
 bool spared_owes_rebuild(const struct node *n);
+/* Tells whether some member has kept its database over two faults, and so may rebuild it at any time. */
+bool spared_may_yet_rebuild(struct world *w);
 /* Tells whether a majority of the voters has lately been running without the leader @n, or @n
  * is too new to know. */
 bool spared_from_leading(const struct node *n);

@@ -113,9 +113,28 @@ static bool does_without(const struct node *x, const struct node *n)
     return suffice(world_members(n->w), reached, n);
 }
 
+static bool has_kept_twice(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && n->remedies.outside_faults > 1 &&
+           rguard__database_is_due(replica_of(n));
+}
+
+bool spared_may_yet_rebuild(struct world *w)
+{
+    bool may = false;
+    FOR_EACH_NODE (n, w) {
+        may = may || has_kept_twice(n);
+    }
+    return may;
+}
+
 /* A member with a lasting fault or a short disk may never tell @n that it is ready. */
 bool spared_owes_rebuild(const struct node *n)
 {
+    /* A rebuild waits for the snapshot under way, and a small disk may need one after the other. */
+    if (n->lasting.disk != 0 && guarded_saves(n)) {
+        return false;
+    }
     uint32_t ready = 0;
     FOR_EACH_NODE (x, n->w) {
         const bool replies = x->spared.ready_until == NEVER && lasting_must_serve(x) &&
@@ -123,8 +142,7 @@ bool spared_owes_rebuild(const struct node *n)
                              does_without(x, n);
         ready |= (uint32_t)replies << x->id;
     }
-    return n->remedies.outside_faults > 1 && rguard__database_is_due(replica_of(n)) &&
-           suffice(world_members(n->w), ready, n);
+    return has_kept_twice(n) && suffice(world_members(n->w), ready, n);
 }
 
 bool spared_from_leading(const struct node *n)
