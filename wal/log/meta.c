@@ -236,6 +236,10 @@ static int set_vote(rguard_wal *w, uint64_t term, uint64_t vote, bool parallel)
     struct wal_meta next = w->meta;
     next.term = term;
     next.vote = vote;
+    if (vote != 0 && RGUARD_TEST_OFF("store_vote")) {
+        w->meta = next;
+        return 0;
+    }
     return write_generation(w, &next, parallel);
 }
 
