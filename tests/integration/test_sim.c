@@ -384,6 +384,8 @@ static struct bug bugs[] = {
     {"no_sync", "--seeds 60", SAFETY},      /* a sync that does nothing */
     {"early_ack", "--seeds 60", SAFETY},    /* acknowledged before it is written */
     {"keep_vote", "--seeds 60", SAFETY},    /* the vote is forgotten in a restart */
+    {"store_vote", "--seeds 60", SAFETY},   /* it never reaches the disk */
+    {"read_voters", "--seeds 60", SAFETY},  /* a read that a non-voter has confirmed */
     {"read_index", "--seeds 60", SAFETY},   /* a read without asking a majority */
     {"rewind_check", "--seeds 60", SAFETY}, /* the undo log, whatever the violation was */
     {"replay", "--seeds 60", SAFETY},       /* a snapshot, and none of the entries after it */

@@ -403,6 +403,7 @@ struct wire /* A wire is the one-way path between two nodes. */
 struct packet
 {
     uint64_t from, to, number; /* number names the connection. */
+    vtime sent;                /* The event in which a frame was sent began at this time. */
     size_t len;
     uint8_t bytes[];
 };
@@ -531,6 +532,7 @@ void op_done(struct op *op, int status, uint64_t index);
 const struct op *op_unanswered(const struct world *w, const struct node *n);
 
 #include "sim_oracle.h"
+#include "sim_rules.h"
 
 /* ---- trace ----------------------------------------------------------------------------------- */
 

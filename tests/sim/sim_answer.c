@@ -69,6 +69,9 @@ void oracle_op(struct op *op)
     n->remedies.served_in = n->boot;
     const struct rejection *undone = rejection_unknown_to(n, op->index);
     oracle_tolerated(n, op->index);
+    if (op->kind == OP_GET) {
+        rules_read(op);
+    }
     if (undone != NULL) {
         oracle_undone(w, undone->index);
     } else if (op->kind == OP_SET) {

@@ -84,7 +84,9 @@ static int send_frame(struct channel *c, uint64_t to, uint16_t type, const struc
         }
         at += iov[i].iov_len;
     }
+    rules_sending(c->n, to, type, p->bytes + RGUARD_FRAME_HEAD, len);
     rguard__frame_seal(p->bytes, &frame);
+    p->sent = c->n->w->now;
     p->len = RGUARD_FRAME_HEAD + len;
     net_send(c->n, to, p);
     return 0;
@@ -263,6 +265,7 @@ void channel_frame(struct node *n, struct packet *p)
     } else {
         describe(n->w, &f);
         x->delivered_at = n->w->now;
+        rules_delivering(n, &f, p->sent);
         node_enter(n, frame_in_node, &f);
     }
 }

@@ -182,6 +182,7 @@ void node_disk_operation(struct node *n)
 
 static void on_disk_operation(void *user, const struct sim_event *e)
 {
+    rules_disk(user, e);
     node_disk_status(user, e->done ? e->status : 0);
     node_disk_operation(user);
 }

@@ -15,7 +15,8 @@
  *     log matching           an index and a term identify one entry (sim_matching.c)
  *     membership             a node's configuration is the last one in its log, compacted or not
  *
- * sim_model.c has the model, and sim_bug_oracle.c the properties of entries that keep failing. */
+ * sim_model.c has the model, sim_rules.c the rules that lead to these properties, and sim_bug_oracle.c the
+ * properties of entries that keep failing. */
 #include "sim.h"
 
 #include "guard/support/testing.h"
@@ -95,6 +96,9 @@ void oracle_committed(struct node *n)
             model_append(w, e, r->current_term);
             if (r->state == RAFT_LEADER) {
                 check_majority(n, index, e->term);
+            }
+            if (r->state == RAFT_LEADER && e->term == r->current_term) {
+                rules_commit(n, index);
             }
         } else if (x->term != e->term || x->type != e->type || x->crc != model_crc(w, e)) {
             world_fail(w, RUN_SAFETY,
@@ -589,6 +593,7 @@ void oracle_node(struct node *n)
     if (w->has_forked) {
         return;
     }
+    rules_node(n);
     oracle_log(n, false);
     check_content(n);
     guarded_check(n);
@@ -628,6 +633,7 @@ void oracle_boot(struct node *n)
         repair_begins(n);
         return;
     }
+    rules_log_opened(n);
     repair_adjust_promise(n);
     /* A first entry that was written from a mistyped list is no promise to anybody before a vote. */
     if (n->was_mistyped && was->last == 1 && was->vote == 0) {
