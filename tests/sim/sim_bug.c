@@ -359,7 +359,8 @@ static bool may_need_force(const struct node *leader)
     return may;
 }
 
-/* Returns true if a machine is lost for good or has diverged, and no other running member has applied more than @leader. */
+/* Returns true if a machine is lost for good or has diverged, and no other running member has applied more
+ * than @leader. */
 static bool has_lost_its_source(const struct node *leader)
 {
     bool has_lost = false;
