@@ -53,6 +53,9 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
                                 FIVE_TIMES},
     [RGUARD_END_SHORTAGE] = {"nothing else undoes an entry that has met a shortage", BY_POLICY,
                              ONCE_AND_LATER},
+    [RGUARD_END_SHORTAGE_WITH_ROOM] =
+        {"its engine still lacks space, although the disk has long had room", BY_POLICY,
+         ONCE_AND_LATER},
     [RGUARD_END_EXTENT_UNKNOWN] = {"what else was hit is not known", BY_POLICY, FIVE_TIMES},
     [RGUARD_END_POLICY_RESTART] = {"policy is restart", BY_POLICY, FIVE_TIMES_AND_LATER},
     [RGUARD_END_POLICY_ABORT] = {"policy is abort", BY_POLICY, FIVE_TIMES_AND_LATER},

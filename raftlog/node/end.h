@@ -31,6 +31,7 @@ enum rguard_end {
     RGUARD_END_FATAL_FAULT, /* This end is carried out by guard/violation/fatal.c. */
     RGUARD_END_APPLY_ERROR,
     RGUARD_END_SHORTAGE,
+    RGUARD_END_SHORTAGE_WITH_ROOM,
     RGUARD_END_EXTENT_UNKNOWN,
     RGUARD_END_POLICY_RESTART,
     RGUARD_END_POLICY_ABORT,

@@ -24,6 +24,8 @@ enum rguard_lone_behaviour {
     RGUARD_RETRIES_AT_START,
     /* A replica ends its process to repeat a rebuild that has not cured a dispute or a divergence. */
     RGUARD_RESTARTS_TO_REBUILD_AGAIN,
+    /* A replica ends its process if its engine still lacks space on a disk with room. */
+    RGUARD_RESTARTS_FOR_SPACE,
     /* A blocked replica may try its entry again. */
     RGUARD_RETRIES_BLOCK,
     /* A replica that has started ends its process for a re-sync. */

@@ -462,6 +462,7 @@ static const struct row
     {RGUARD_END_DATABASE_LOGGED, may_have_older_log, log_losses},
     {RGUARD_END_ENGINE_STORAGE, engine_lacks_space, processes},
     {RGUARD_END_SHORTAGE, engine_lacks_space, processes},
+    {RGUARD_END_SHORTAGE_WITH_ROOM, engine_lacks_space, processes},
 };
 
 #define ROWS (sizeof rows / sizeof rows[0])
