@@ -39,6 +39,8 @@ static const struct
     [RGUARD_DELAY_SHORTAGE_RETRY]           = {MS(1),         TIMEOUTS(1)},
     /* The same, if each try ends the process. The longest delay outlasts any pause of a start. */
     [RGUARD_DELAY_SHORTAGE_RESTART]         = {TIMEOUTS(1),   MS(12000)},
+    /* An engine that still lacks space on a disk with room gets a new process. Its files may be on another disk. */
+    [RGUARD_DELAY_SHORTAGE_WITH_ROOM]       = {TIMEOUTS(10),  MS(86400000)},
 
     /* A diverged replica that gets no re-sync rebuilds its state again, since its fault may have passed. */
     [RGUARD_DELAY_REBUILD_IF_DIVERGED]      = {TIMEOUTS(20),  UNBOUNDED},

@@ -9,6 +9,7 @@
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
+#include <errno.h>
 #include <inttypes.h>
 #include <sys/param.h>
 
@@ -18,7 +19,9 @@ enum { ENDS_BIT = 0, CALLBACK_BIT = 4, ERRNO_BIT = 9, INDEX_BIT = 16 };
 static_assert(RGUARD__CALLBACKS <= 1 << (ERRNO_BIT - CALLBACK_BIT), "a callback fits its field");
 
 static bool is_undone(rguard_replica *rep, bool has_run);
-__attribute__((noreturn)) static void end_process(rguard_replica *rep, uint64_t term);
+static bool outlasts_full_disk(const rguard_replica *rep);
+__attribute__((noreturn)) static void end_process(rguard_replica *rep, uint64_t term,
+                                                  enum rguard_end cause);
 
 static unsigned field(uint64_t number, unsigned first_bit, unsigned next_bit)
 {
@@ -58,6 +61,12 @@ void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c,
         s->index = c->index;
         s->since_ms = now;
         s->backoff_ms = 0;
+        s->room_since_ms = 0;
+    }
+    /* A busy engine has not said that it lacks space, and may be making progress. */
+    const bool has_room = (error == -ENOSPC || error == -EDQUOT) && !rep->full.now;
+    if (!has_room || s->room_since_ms == 0) {
+        s->room_since_ms = has_room ? now : 0;
     }
     s->error = error;
     s->callback = rep->apply.failed_in;
@@ -72,7 +81,10 @@ void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c,
         rep->apply.last_run == c->index || rguard__content(&rep->apply.engine, &c->buf).cmd == NULL;
     rguard__abandon(&rep->apply, NULL);
     if (!is_undone(rep, has_run)) {
-        end_process(rep, c->term);
+        end_process(rep, c->term, RGUARD_END_SHORTAGE);
+    }
+    if (outlasts_full_disk(rep)) {
+        end_process(rep, c->term, RGUARD_END_SHORTAGE_WITH_ROOM);
     }
     rguard__back_off(&rep->node, RGUARD_DELAY_SHORTAGE_RETRY, &s->pause, &s->backoff_ms, now);
     rguard__engine_goes_on_at(&rep->node, c->index);
@@ -102,8 +114,22 @@ static bool is_undone(rguard_replica *rep, bool has_run)
            RGUARD_TEST_OFF("shortage_digest");
 }
 
+/* Tells whether the engine has lacked space for too long beside a disk with room. */
+static bool outlasts_full_disk(const rguard_replica *rep)
+{
+    const struct rguard_shortage *s = &rep->shortage;
+    const struct rguard_node *node = &rep->node;
+    if (!rguard__host_allows(node, RGUARD_RESTARTS_FOR_SPACE) ||
+        RGUARD_TEST_OFF("shortage_with_room")) {
+        return false;
+    }
+    return s->room_since_ms != 0 &&
+           rguard__now(node) - s->room_since_ms >
+               rguard__delay_ms(node, RGUARD_DELAY_SHORTAGE_WITH_ROOM, s->ends);
+}
+
 /* A database stays, as after a kill: its applied position says whether it has the entry. */
-static void end_process(rguard_replica *rep, uint64_t term)
+static void end_process(rguard_replica *rep, uint64_t term, enum rguard_end cause)
 {
     const struct rguard_shortage *s = &rep->shortage;
     const unsigned before = rguard__timeout_runs(&s->row, rguard__now(&rep->node)) ? s->ends : 0;
@@ -116,7 +142,7 @@ static void end_process(rguard_replica *rep, uint64_t term)
     if (rguard__marker_make(&rep->node, RGUARD_MARKER_SHORTAGE, number) == 0) {
         rguard__history_end_row();
     }
-    rguard__node_end(&rep->node, RGUARD_END_SHORTAGE);
+    rguard__node_end(&rep->node, cause);
 }
 
 /* ---- the wait -------------------------------------------------------------------------------- */

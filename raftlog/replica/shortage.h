@@ -9,6 +9,9 @@
  * A wait *lasts* after an election timeout. It is then a trouble, requests get RGUARD_EBLOCKED, and a leader
  * hands over to a member that has applied the entry.
  *
+ * Some engines get over a full disk only when they are opened anew. So the process also ends if the engine still
+ * lacks space when the node's disk has long had room. That time doubles with each end in a row.
+ *
  * Invariant: a shortage is not counted as a failure of the entry, and no peer is told of one. So only an
  * operator has that entry rejected. */
 #ifndef RGUARD_RAFTLOG_REPLICA_SHORTAGE_H
@@ -25,6 +28,8 @@ struct rguard_shortage
     uint64_t index, since_ms;
     int error;
     enum rguard__callback callback;
+    /* Each try since this time (ms) has lacked space while the node's disk had room. It is 0 after any other. */
+    uint64_t room_since_ms;
     /* The entry is not tried while this runs. It was last started for @backoff_ms. */
     struct rguard_timeout pause;
     uint64_t backoff_ms;
@@ -40,7 +45,7 @@ struct rguard_shortage
 /* Takes over the shortage for which the last process has ended. Call it before libraft starts. */
 void rguard__shortage_resume(rguard_replica *rep);
 /* Has the engine wait before the entry @c, for which rguard__apply() has just returned the shortage @error.
- * It ends the process if nothing else undoes that try. */
+ * It ends the process if nothing else undoes that try, or if the shortage has outlasted a full disk. */
 void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c, int error);
 /* Returns true if the entry @index must not be tried yet. The engine then waits before it. */
 bool rguard__shortage_holds(rguard_replica *rep, uint64_t index);

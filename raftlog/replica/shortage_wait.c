@@ -38,6 +38,8 @@ void rguard__shortage_tick(rguard_replica *rep)
     struct rguard_shortage *s = &rep->shortage;
     const uint64_t now = rguard__now(&rep->node);
     if (s->index == 0) {
+        /* A later shortage begins with the shortest delays. */
+        s->ends = rguard__timeout_runs(&s->row, now) ? s->ends : 0;
         return;
     }
     /* If a database has kept the entry after all, the pause goes on for the next one. */

@@ -1,11 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """An engine that lacks space, or is busy. The oracle of the fault matrix judges each row."""
-from rows import Row, Rows, tool
+import itertools
+
+from rows import Row, Rows, Switched, tool
 
 # rows.py has put the matrix on the path.
 from cells import Cell
 from client import ask
 from faults import FailingCall
+
+# The undoing of an entry is tested apart from the restart that a long wait brings.
+NO_RESTART = {"RGUARD_TEST_OFF": "shortage_with_room"}
+
+
+async def full_until_reopened(member, is_on):
+    file = member.dir.with_name(f"{member.dir.name}.full")
+    file.touch() if is_on else file.unlink(missing_ok=True)
 
 
 def busy(where):
@@ -23,6 +33,14 @@ async def ends_nobody(trial):
     await loses_nothing(trial)
     for member in trial.members:
         assert not member.restarts, f"{member} has restarted"
+
+
+async def restarts_only_for_the_wait(trial):
+    """Ten election timeouts pass before the first restart, and twice as many before each further one."""
+    await loses_nothing(trial)
+    for member in trial.members:
+        for number, (before, after) in enumerate(itertools.pairwise(member.started_at[1:]), 1):
+            assert after - before > 5 * 2 ** number * trial.times.election, f"{member} has restarted too soon"
 
 
 async def operator_rejects(trial):
@@ -50,9 +68,12 @@ class Shortages(Rows):
         Row("plain:apply:busy:all:seconds", fault=busy("apply"), trouble="shortage", history="shortage",
             after=ends_nobody, flags="--on-repeat reject"),
         Row("plain:apply:busy:leader:seconds", fault=busy("apply"), trouble="shortage", after=ends_nobody),
-        Row("concurrent:apply:enospc:all:seconds:late", trouble="shortage", after=ends_nobody),
-        Row("concurrent:commit:enospc:all:seconds", trouble="shortage", after=ends_nobody, off="sessions_undo",
-            brief=True),
+        Row("concurrent:apply:enospc:all:seconds:late", trouble="shortage", after=ends_nobody, env=NO_RESTART),
+        Row("concurrent:commit:enospc:all:seconds", trouble="shortage", after=restarts_only_for_the_wait,
+            off="sessions_undo", brief=True),
+        # The engine lacks space until it is opened anew.
+        Row("concurrent:commit:stuck:all:seconds", fault=lambda: Switched(full_until_reopened), trouble="shortage",
+            after=restarts_only_for_the_wait, off="shortage_with_room", brief=True),
         # Only the end of the process does.
         Row("plain:apply:enospc:all:seconds:late", trouble="shortage", after=loses_nothing),
         Row("disk:commit:enospc:all:seconds", trouble="shortage", after=loses_nothing, brief=True),

@@ -20,7 +20,9 @@
  *     DIR.too_new        a load does not know the format
  *     DIR.no_memory      a load lacks memory
  *     DIR.crash          a load aborts
- *     DIR.held           a load waits until the file is gone
+ *     DIR.exit           a load calls exit()
+ *     DIR.held           a load writes its sum into DIR.loading, and waits until the file is gone
+ *     DIR.full           commit() lacks space, and goes on saying so until the process ends
  *     DIR.corrupt        apply() reports a corrupt file of the database
  *     DIR.background     every fourth call of the background work fails
  *
@@ -161,6 +163,18 @@ static int snapshot(void *user, void **data, size_t *len)
     return 0;
 }
 
+static void hold_load(uint64_t sum)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s.loading", rguard_flag_value("dir"));
+    const int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    (void)!write(fd, &sum, sizeof sum);
+    close(fd);
+    while (has_fault("held")) {
+        usleep(1000);
+    }
+}
+
 /* Makes @sum the state. The faults spare the empty state, which is no snapshot. */
 static int take_sum(uint64_t sum)
 {
@@ -177,8 +191,11 @@ static int take_sum(uint64_t sum)
     if (sum != 0 && has_fault("crash")) {
         abort();
     }
-    while (sum != 0 && has_fault("held")) {
-        usleep(1000);
+    if (sum != 0 && has_fault("exit")) {
+        exit(EXIT_FAILURE);
+    }
+    if (sum != 0 && has_fault("held")) {
+        hold_load(sum);
     }
     state->sum = state->staged = sum + (sum != 0 && has_fault("wrong_load") ? ERROR_IN_SUM : 0);
     return 0;
@@ -319,7 +336,12 @@ static int get(uint32_t key, void *data)
 
 static int commit(void *user, const struct rguard_mark *mark)
 {
+    static bool has_lacked_space;
     (void)user;
+    has_lacked_space = has_lacked_space || has_fault("full");
+    if (has_lacked_space) {
+        return -ENOSPC;
+    }
     if (put(SUM_KEY, &state->staged, sizeof state->staged) != 0 ||
         put(MARK_KEY, mark, sizeof *mark) != 0 || mdb_txn_commit(txn) != 0) {
         return -EIO;
