@@ -10,7 +10,9 @@
 #include <raftguard/crc32c.h>
 
 #include <fcntl.h>
+#include <limits.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/param.h>
 #include <time.h>
 #include <unistd.h>
@@ -37,6 +39,11 @@ struct file
     struct rguard__ends_record record;
     uint64_t crc;
 };
+
+/* A signal handler can take no lock, so it finds the file of a running load here. Only a lone replica writes its
+ * loads down. The id is that of the process which loads, or 0. */
+static char file_of_load[PATH_MAX];
+static _Atomic pid_t loading_process;
 
 static uint64_t now_ms(void)
 {
@@ -246,6 +253,19 @@ static bool is_in_tail(const struct rguard__ends *e, uint64_t index)
             (index >= e->first && index <= e->last + TAIL));
 }
 
+static void set_running(struct rguard__ends *e, enum rguard__task task, struct rguard__call call)
+{
+    e->record.running[task] = call;
+    if (task != TASK(LOAD) || e->path == NULL) {
+        return;
+    }
+    loading_process = 0;
+    if (call.callback != RGUARD__CALLBACK_NONE && strlen(e->path) < sizeof file_of_load) {
+        memcpy(file_of_load, e->path, strlen(e->path) + 1);
+        loading_process = e->pid;
+    }
+}
+
 bool rguard__ends_call_begins(struct rguard__ends *e, struct rguard__call call)
 {
     const enum rguard__task task = rguard__callback_task(call.callback);
@@ -258,7 +278,7 @@ bool rguard__ends_call_begins(struct rguard__ends *e, struct rguard__call call)
         e->ahead &= ~BIT(QUERY);
         clear(e, task);
     }
-    e->record.running[task] = call;
+    set_running(e, task, call);
     unlock(e, !e->is_final);
     return true;
 }
@@ -267,7 +287,7 @@ void rguard__ends_set_running(struct rguard__ends *e, enum rguard__task task,
                               struct rguard__call call)
 {
     if (lock(e)) {
-        e->record.running[task] = call;
+        set_running(e, task, call);
         unlock(e, !e->is_final);
     }
 }
@@ -305,6 +325,29 @@ void rguard__ends_clear(struct rguard__ends *e, enum rguard__task task)
     if (__atomic_load_n(&e->record.of[task].count, __ATOMIC_RELAXED) > 0 && lock(e)) {
         clear(e, task);
         unlock(e, !e->is_final);
+    }
+}
+
+bool rguard__ends_load_repeats(const struct rguard__ends *e)
+{
+    const struct rguard__end *end = &e->record.of[TASK(LOAD)];
+    return end->repeated != 0 || __builtin_popcount(end->callbacks) > 1;
+}
+
+void rguard__ends_state_is_loaded(struct rguard__ends *e)
+{
+    struct rguard__end *end = &e->record.of[TASK(LOAD)];
+    if (end->callbacks != 0 && lock(e)) {
+        end->repeated = end->callbacks = 0;
+        unlock(e, !e->is_final);
+    }
+}
+
+/* The other counts go with the file, which costs each of those callbacks one more try. */
+void rguard__ends_spare_load(void)
+{
+    if (loading_process == getpid()) {
+        (void)unlink(file_of_load);
     }
 }
 

@@ -6,6 +6,7 @@
 
 /* Says that the process has been asked to end. Where it would restart in place, which forgets that,
  * it exits with @status instead. The first call counts, and @status is not 0. This is signal-safe.
+ * If the process ends right after any call, that does not count against a snapshot which is being loaded.
  *
  * It is no part of the API, and is exported only for the archives of main.h and test_node.h. */
 RGUARD_API void rguard_restart_forgo(int status);
