@@ -50,11 +50,11 @@ RGUARD_API void rguard_port_close(void);
 /* Takes SIGTERM, SIGINT and SIGHUP, tells systemd that the node is ready, and feeds systemd's watchdog
  * while @loop and that of @svc turn, or an apply or a load goes on. SIGHUP has the keys of @svc read again. Each
  * signal is then passed to @cb, with @user, on @loop. After SIGTERM or SIGINT, @cb should call
- * rguard_signals_close() and close the service. A second one ends the process at once, and
- * a fault that would restart it in place ends it with status 1.
+ * rguard_signals_close() and close the service. The process has 30 s for that, and then ends at once, as it does
+ * at a second signal. A fault that would restart it in place ends it with status 1.
  *
  * @svc:    may be NULL.
- * Errors:  -EBUSY if it has been called before; -EINVAL; those of libuv.
+ * Errors:  -EBUSY if it has been called before; -EINVAL; those of libuv and of timer_create().
  * Thread:  that of @loop. */
 RGUARD_API int rguard_signals_open(struct uv_loop_s *loop, rguard_service *svc,
                                    void (*cb)(void *user, int signum), void *user);

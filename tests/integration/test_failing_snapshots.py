@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import shutil
+import signal
 import struct
 import subprocess
 import time
@@ -193,6 +194,26 @@ async def keeps_its_files_and_votes(trial):
     assert set(trial.fault.files) <= set(snapshots(trial.faulty[0])), "a snapshot is gone"
 
 
+async def only_a_second_kill_costs_the_snapshot(trial):
+    member = trial.faulty[0]
+    file = member.dir.with_name(f"{member.dir.name}.loading")
+
+    async def next_load():
+        loaded = await trial.until(lambda: file.exists() and file.read_bytes(), "a load")
+        file.unlink()
+        return loaded
+
+    first = await next_load()
+    for _ in range(2):
+        await member.stop()
+        member.start()
+        assert await next_load() == first, "a stop has cost the snapshot"
+    os.kill(member.pid, signal.SIGKILL)
+    assert await next_load() == first, "one kill has cost the snapshot"
+    os.kill(member.pid, signal.SIGKILL)
+    assert await next_load() != first, "the snapshot is loaded again"
+
+
 async def may_be_stopped(trial):
     """A restart with a fixed engine cures the member, and the other two have a majority."""
     async def is_stoppable():
@@ -262,6 +283,11 @@ class OwnSnapshots(Rows):
             trouble="load_fails", after=keeps_its_log),
         *(Row(f"plain:start:crash:{who}:seconds", fault=lambda: AtStart("crash", "restart"), flags=SHORT_LOG,
               history="crash", after=keeps_its_log) for who in ("follower", "all")),
+        # The logs begin at the first entry, so the members can do without their snapshots.
+        Row("plain:start:exit:all:once", fault=lambda: AtStart("exit"), flags="--trailing 1000000",
+            during=writes_go_on, after=keeps_its_log, brief=True),
+        *(Row(f"{kind}:start:killed:follower:once", fault=lambda: AtStart("held"), brief=kind == "view",
+              during=only_a_second_kill_costs_the_snapshot, after=keeps_its_log) for kind in ("plain", "view")),
         Row("plain:start:no_memory:all:once", fault=lambda: AtStart("no_memory", "no_state"), flags=SHORT_LOG,
             after=blames_no_snapshot, brief=True),
         *(Row(f"{kind}:start:held:follower:once:down", fault=lambda: AtStart("held"), flags=SHORT_LOG,

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The library of main.h, on the example tally.c as main_program.c wraps it."""
 import itertools
+import os
 import re
 import resource
 import select
@@ -8,6 +9,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -242,6 +244,14 @@ class Production(ClusterTest):
             with idle.makefile() as replies:
                 self.assertEqual([replies.readline(), replies.readline()], ["1\n", "3\n"])
             self.assertEqual((node.send("?"), node.end()), ("3", 0))
+
+    @unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "it waits for 30 s")
+    def test_one_sigterm_ends_a_node_that_hangs(self) -> None:
+        node = Tally(self).start(PROGRAM="hangs", APPLY_TIMEOUT_MS="600000")
+        self.enterContext(node.socket()).sendall(b"1\n")
+        until(lambda: "apply" in node.hooks())
+        node.process.terminate()
+        self.assertEqual(node.process.wait(30 + PATIENCE), 128 + signal.SIGTERM)
 
     def test_a_fault_after_sigterm_ends_the_node(self) -> None:
         node = Tally(self).start(PROGRAM="hangs restarts")
