@@ -22,7 +22,7 @@ LONG = unittest.skipIf(BRIEF, "it runs only without RGUARD_TEST_BRIEF")
 SMALL_MEMTABLE, FILLER = "write_buffer_size=65536", "W put 0 z " + 70000 * "x"
 EVERYTHING = "R scan 0 - - scan 1 - - scan 2 - -"
 # With this library, the sync of a table makes the file "held", and waits while the file "hold" exists.
-# It then fails if the file "full" exists.
+# It then fails if the file "full" exists, or if "tight" does and the table has over 1 MB.
 HELD_SYNCS = """
 #include <errno.h>
 #include <stdio.h>
@@ -36,6 +36,9 @@ int fdatasync(int fd)
     sprintf(link, "/proc/self/fd/%d", fd);
     while (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ".sst") && access("hold", F_OK) == 0)
         mkdir("held", 0700), usleep(1000);
+    struct stat file;
+    if (strstr(path, ".sst") && access("tight", F_OK) == 0 && fstat(fd, &file) == 0 && file.st_size > 1000000)
+        return errno = ENOSPC, -1;
     if (strstr(path, ".sst") && access("full", F_OK) == 0)
         return errno = ENOSPC, -1;
     return syscall(SYS_fdatasync, fd);
@@ -226,6 +229,19 @@ class Alone(ClusterTest):
 
     def test_a_member_waits_in_a_write_stall(self) -> None:
         self.waits_while_flushes_meet("hold")
+
+    def test_a_compaction_that_lacks_space_stops_no_flush(self) -> None:
+        node = self.with_held_syncs(QuietLedger, FAMILIES="1", OPTIONS="disable_auto_compactions=true")
+        for first in 0, 1000:
+            node.answer(f"W fill 0 {first} 1000 put 0 a 1 put 0 z 1")
+            node.snapshot()
+        Path("tight").touch()
+        node.answer("W compact 0 - -")
+        until(lambda: "Compaction error" in node.log.read_text(), "a failed compaction")
+        for count in "1", "2":
+            self.assertEqual(node.answer("W add 0 n 1"), count)
+            node.snapshot()
+        self.assertNotIn("ended", run(f"rguard-status --history --json {node.address}")[1])
 
     def test_writes_go_on_while_a_snapshot_waits_for_its_tables(self) -> None:
         node = self.with_held_syncs(QuietLedger)

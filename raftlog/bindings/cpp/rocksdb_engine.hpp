@@ -16,7 +16,9 @@
 
 #include <rocksdb/snapshot.h>
 
+#include <optional>
 #include <shared_mutex>
+#include <utility>
 
 namespace raftguard::rocks {
 
@@ -32,6 +34,8 @@ struct Engine
     static constexpr size_t MOST_BATCHED = 48;
     /* Opening takes about this much space, for a new manifest and a file of options. */
     static constexpr uint64_t SPACE_TO_OPEN = 512 << 10;
+    /* RocksDB's own recovery from a full disk looks for space every 5 s. */
+    static constexpr std::chrono::seconds LONGEST_IDLE_WAIT{10};
 
     /* The first setup is the program's, and configure() makes the second from it. */
     Setup setup, completed;
@@ -53,6 +57,9 @@ struct Engine
      * it anew. */
     std::atomic<bool> is_read_only = false;
     mutable std::shared_mutex reopening;
+    /* Since this time RocksDB has refused writes without a reason, and its count of errors has stayed as seen. */
+    std::optional<std::chrono::steady_clock::time_point> idle_since;
+    uint64_t seen_space_errors = 0;
 
     static Engine &of(void *user)
     {
@@ -182,6 +189,38 @@ struct Engine
         return is_shortage(error) ? RGUARD_ENOTNOW : error;
     }
 
+    /* Tells whether RocksDB, which has lacked space, has a reason to refuse writes: it works, or lacks it still. */
+    bool has_reason_to_wait() const
+    {
+        using Properties = rocksdb::DB::Properties;
+        /* Each try then opens the database anew, and a new process could do no more. */
+        if (is_read_only) {
+            return true;
+        }
+        if (database->sum_of(Properties::kNumRunningFlushes) != 0 ||
+            database->sum_of(Properties::kNumRunningCompactions) != 0) {
+            return true;
+        }
+        /* With less, a new process could not flush what it replays. */
+        return !has_space(folder,
+                          SPACE_TO_OPEN + database->sum_of(Properties::kCurSizeAllMemTables));
+    }
+
+    /* Notes the @refusal of an entry, or 0. Returns true if RocksDB has failed to get over a full disk. */
+    bool is_stuck(int refusal)
+    {
+        const uint64_t errors = view->shortage.space_errors;
+        /* A further error shows that RocksDB still tries. */
+        const bool has_tried = std::exchange(seen_space_errors, errors) != errors;
+        if (refusal != RGUARD_ENOTNOW || errors == 0 || has_tried || has_reason_to_wait()) {
+            idle_since.reset();
+            return false;
+        }
+        const auto now = std::chrono::steady_clock::now();
+        idle_since = idle_since.value_or(now);
+        return now - *idle_since > LONGEST_IDLE_WAIT;
+    }
+
     uint64_t digest() const
     {
         if (transaction) {
@@ -196,6 +235,11 @@ struct Engine
             return RGUARD_ESTATE;
         }
         const int refusal = with_files([&] { writable(); });
+        /* This error ends the process, because there is no rollback(). The next one opens the database anew. */
+        if (is_stuck(refusal)) {
+            report("takes no writes, although its disk has long had room again");
+            return -ENOSPC;
+        }
         transaction->result.clear();
         result = &transaction->result;
         transaction->begin(index, setup.has_time ? rguard_command_time_ms() : 0);
@@ -299,6 +343,7 @@ struct Engine
     {
         std::unique_ptr<Writer> made;
         view->background_error = view->shortage.of_flush = 0;
+        view->shortage.space_errors = 0;
         if (!opens(folder, [&] {
                 made = std::make_unique<Writer>(completed, folder, access, view->shortage);
             })) {
