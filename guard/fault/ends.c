@@ -6,13 +6,12 @@
 #include "guard/fault/ends.h"
 
 #include "guard/support/testing.h"
+#include "guard/violation/exit.h"
 
 #include <raftguard/crc32c.h>
 
 #include <fcntl.h>
-#include <limits.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sys/param.h>
 #include <time.h>
 #include <unistd.h>
@@ -39,11 +38,6 @@ struct file
     struct rguard__ends_record record;
     uint64_t crc;
 };
-
-/* A signal handler can take no lock, so it finds the file of a running load here. Only a lone replica writes its
- * loads down. The id is that of the process which loads, or 0. */
-static char file_of_load[PATH_MAX];
-static _Atomic pid_t loading_process;
 
 static uint64_t now_ms(void)
 {
@@ -256,13 +250,9 @@ static bool is_in_tail(const struct rguard__ends *e, uint64_t index)
 static void set_running(struct rguard__ends *e, enum rguard__task task, struct rguard__call call)
 {
     e->record.running[task] = call;
-    if (task != TASK(LOAD) || e->path == NULL) {
-        return;
-    }
-    loading_process = 0;
-    if (call.callback != RGUARD__CALLBACK_NONE && strlen(e->path) < sizeof file_of_load) {
-        memcpy(file_of_load, e->path, strlen(e->path) + 1);
-        loading_process = e->pid;
+    /* A stop then costs the other counts too, which gives each of their callbacks one more try. */
+    if (task == TASK(LOAD) && e->path != NULL) {
+        rguard__exit_note_load(call.callback != RGUARD__CALLBACK_NONE ? e->path : NULL);
     }
 }
 
@@ -340,14 +330,6 @@ void rguard__ends_state_is_loaded(struct rguard__ends *e)
     if (end->callbacks != 0 && lock(e)) {
         end->repeated = end->callbacks = 0;
         unlock(e, !e->is_final);
-    }
-}
-
-/* The other counts go with the file, which costs each of those callbacks one more try. */
-void rguard__ends_spare_load(void)
-{
-    if (loading_process == getpid()) {
-        (void)unlink(file_of_load);
     }
 }
 

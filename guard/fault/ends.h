@@ -115,8 +115,6 @@ bool rguard__ends_load_repeats(const struct rguard__ends *e);
 /* Notes that loads have given a state, so that the next end in a load is a first one. The count stays, since it
  * lengthens the timeout for a later snapshot. */
 void rguard__ends_state_is_loaded(struct rguard__ends *e);
-/* Takes back the record of a running load, because the process has been asked to end. This is signal-safe. */
-void rguard__ends_spare_load(void);
 /* Notes that the state has got past the entry at @index. */
 void rguard__ends_passed(struct rguard__ends *e, uint64_t index);
 

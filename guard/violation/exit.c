@@ -4,7 +4,9 @@
 
 #include "guard/support/support.h"
 
+#include <limits.h>
 #include <pthread.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -25,6 +27,9 @@ static clockid_t exiting_clock;
  * worker keeps the number at which its job has begun. */
 static atomic_uint vouching;
 static RGUARD__PER_THREAD unsigned vouching_of_job;
+/* This file would count an end of the process with this id against a running load. The id is 0 if none runs. */
+static char file_of_load[PATH_MAX];
+static _Atomic pid_t loading_process;
 
 void rguard__exit_vouch(bool begins)
 {
@@ -152,6 +157,22 @@ bool rguard__exit_has_failed(void)
 void rguard__exit_set_failed(void)
 {
     has_failed = true;
+}
+
+void rguard__exit_note_load(const char *file)
+{
+    loading_process = 0;
+    if (file != NULL && strlen(file) < sizeof file_of_load) {
+        memcpy(file_of_load, file, strlen(file) + 1);
+        loading_process = getpid();
+    }
+}
+
+void rguard__exit_spare_load(void)
+{
+    if (loading_process == getpid()) {
+        (void)unlink(file_of_load);
+    }
 }
 
 void rguard__exit_after_fork(void)

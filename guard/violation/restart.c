@@ -18,7 +18,6 @@
  * read-only mapping, out of reach of a wild store. */
 #include "guard/violation/restart.h"
 
-#include "guard/fault/ends.h"
 #include "guard/support/carried.h"
 #include "guard/support/output.h"
 #include "guard/support/proc.h"
@@ -279,7 +278,7 @@ void rguard__restart_reaps(pid_t pid, bool reaps)
 void rguard_restart_forgo(int status)
 {
     int was = 0;
-    rguard__ends_spare_load();
+    rguard__exit_spare_load();
     if (!__atomic_compare_exchange_n(&ending_status, &was, status, false, __ATOMIC_ACQ_REL,
                                      __ATOMIC_ACQUIRE) &&
         was == REPLACING) {
