@@ -22,12 +22,15 @@ LONG = unittest.skipIf(BRIEF, "it runs only without RGUARD_TEST_BRIEF")
 SMALL_MEMTABLE, FILLER = "write_buffer_size=65536", "W put 0 z " + 70000 * "x"
 EVERYTHING = "R scan 0 - - scan 1 - - scan 2 - -"
 # With this library, the sync of a table makes the file "held", and waits while the file "hold" exists.
-# It then fails if the file "full" exists, or if "tight" does and the table has over 1 MB.
+# It then fails if the file "full" exists, or if "tight" does and the table has over 1 MB. With "tight",
+# the database's disk also seems to have only that much free space.
 HELD_SYNCS = """
 #include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 int fdatasync(int fd)
@@ -42,6 +45,14 @@ int fdatasync(int fd)
     if (strstr(path, ".sst") && access("full", F_OK) == 0)
         return errno = ENOSPC, -1;
     return syscall(SYS_fdatasync, fd);
+}
+int statvfs(const char *path, struct statvfs *disk)
+{
+    int fd = open(path, O_RDONLY), rc = fstatvfs(fd, disk);
+    close(fd);
+    if (rc == 0 && strstr(path, "/db") && access("tight", F_OK) == 0)
+        disk->f_bfree = disk->f_bavail = 1000000 / disk->f_bsize;
+    return rc;
 }
 """
 
