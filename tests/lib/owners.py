@@ -55,6 +55,7 @@ OWNERS = {
     "recovery": "replica/recovery/",
     "rewind": "replica/rewind/",
     "blocked": "replica/failed_entry/",
+    "suspect": "replica/failed_entry/suspect",
     "shortage": "replica/shortage",
     "quorum_check": "replica/recovery/quorum_check",
     "stateless": "replica/recovery/",

@@ -78,7 +78,6 @@ static void put_back(struct node *n, enum volume volume, vtime after)
     n->remedies.database = DATABASE_IS_UNJUDGED;
     if (volume != DATABASE_VOLUME) {
         w->has_old_copy = true;
-        n->remedies.snapshot[0] = '\0'; /* The step has taken that file, and not the node. */
         n->had = MAX(n->had, n->promise.last);
         n->promise = c->promise;
         n->crash.magic = 0;
