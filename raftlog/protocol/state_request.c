@@ -5,6 +5,7 @@
 #include "raftlog/protocol/state_request.h"
 
 #include "raftlog/net/codec.h"
+#include "raftlog/protocol/protocol.h"
 
 enum { TAKES_UNCONFIRMED = 1, LACKS_LOG = 2 };
 
@@ -63,4 +64,12 @@ enum rguard_source_answer rguard__source_answer(struct rguard_source_facts f,
         }
     }
     return f.may_have_older ? RGUARD_SOURCE_SENDS_OLDER : RGUARD_SOURCE_GIVES_NOTHING;
+}
+
+void rguard__state_requests_attempted(struct rguard_peers *ps, bool is_stored)
+{
+    FOR_EACH_PEER (c, ps) {
+        c->boot.asks.attempt = is_stored ? RGUARD_ATTEMPT_STORED : RGUARD_ATTEMPT_FAILED;
+        c->boot.asks.has_found_none &= !is_stored;
+    }
 }

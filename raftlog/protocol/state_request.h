@@ -94,4 +94,8 @@ enum rguard_source_answer {
 enum rguard_source_answer rguard__source_answer(struct rguard_source_facts f,
                                                 bool takes_unconfirmed);
 
+struct rguard_peers;
+/* Notes that an attempt at a snapshot has ended, and whether that @is_stored. */
+void rguard__state_requests_attempted(struct rguard_peers *ps, bool is_stored);
+
 #endif

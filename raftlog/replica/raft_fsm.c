@@ -423,7 +423,7 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
     int rv = take_state(rep, *bufs);
     if (rv != 0) {
         rguard__snapshot_attempted(&rep->schedule, false);
-        rguard__state_requests_attempted(rep, false);
+        rguard__state_requests_attempted(&rep->peers, false);
         raft_free(*bufs);
         return rv;
     }

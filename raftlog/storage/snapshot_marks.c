@@ -40,6 +40,14 @@ void rguard__doubt_clear(struct rguard_storage *st)
     }
 }
 
+void rguard__drop_passed_snapshots(struct rguard_storage *st, uint64_t loaded)
+{
+    if (rguard__marker(st->node, RGUARD_MARKER_REPLAY) == 0) {
+        rguard__snapshot_drop_after(st, loaded);
+        rguard__doubt_clear(st);
+    }
+}
+
 uint64_t rguard__first_withheld(const struct rguard_storage *st)
 {
     return rguard__snap_with(&st->snaps, RGUARD_SNAP_WITHHELD);

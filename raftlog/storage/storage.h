@@ -368,6 +368,9 @@ void rguard__withheld_clear(struct rguard_storage *st);
 bool rguard__mark_doubted(struct rguard_storage *st, uint64_t index);
 /* Ends that doubt. */
 void rguard__doubt_clear(struct rguard_storage *st);
+/* Removes the snapshots that were passed over, now that the one at the index @loaded has loaded and matched.
+ * A suspect keeps them until its replay is over. */
+void rguard__drop_passed_snapshots(struct rguard_storage *st, uint64_t loaded);
 /* Records that the snapshot at @index loads with a wrong digest. */
 void rguard__mark_mismatched(struct rguard_storage *st, uint64_t index);
 /* Removes the files that mark snapshots as loading with a wrong digest, now that the snapshot at @index is

@@ -67,4 +67,17 @@ void rguard__suspect_tick(rguard_replica *rep);
 /* Ends the suspicion, because a member's snapshot has replaced the state. */
 void rguard__suspect_end(rguard_replica *rep);
 
+/* ---- for suspect_replay.c -------------------------------------------------------------------- */
+
+/* Brings the marker of the suspicion up to date. */
+void rguard__suspect_review(rguard_replica *rep);
+/* Returns the index of the saved state that a replay is to reach, or 0. */
+uint64_t rguard__suspect_saved_at(const rguard_replica *rep);
+/* Returns the number that stands for the @digest at @index. It is never 0. */
+uint32_t rguard__suspect_result(uint64_t index, uint64_t digest);
+/* Compares the present digest with the earlier results, and sets the outcome. */
+void rguard__suspect_compare(rguard_replica *rep);
+/* Ends the replay, whose state now replaces the saved one. */
+void rguard__suspect_accept_replay(rguard_replica *rep);
+
 #endif

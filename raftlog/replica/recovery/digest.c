@@ -162,13 +162,6 @@ void rguard__divergence_cleared(rguard_replica *rep)
     rep->node.divergence = (struct rguard_divergence){.index = 0};
 }
 
-/* The marker's number has the count in its last two digits. */
-struct rguard_recomputation rguard__last_recomputation(const rguard_replica *rep)
-{
-    const uint64_t marker = rguard__marker(&rep->node, RGUARD_MARKER_RECOMPUTED);
-    return (struct rguard_recomputation){.index = marker / 100, .count = (unsigned)(marker % 100)};
-}
-
 struct rguard_recomputation rguard__recomputation_due(const rguard_replica *rep, uint64_t index,
                                                       enum rguard_delay delay, uint64_t waited_ms)
 {

@@ -499,7 +499,8 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
         rguard__deliver(rep, &m);
         return;
     }
-    const bool is_taken = rguard__fetch_accepts(rep, peer, &m.install_snapshot);
+    const bool is_taken =
+        rguard__fetch_accepts(rep, peer, &m.install_snapshot, rguard__receiver_source(rep));
     if (is_taken && !rguard__offer_is_unsupported(rep, peer, &extras.recorded)) {
         take_offer(rep, peer, offer, &m.install_snapshot, &extras);
     }

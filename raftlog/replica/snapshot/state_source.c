@@ -149,11 +149,3 @@ void rguard__state_request_frame(rguard_replica *rep, uint64_t peer, const uint8
             break;
     }
 }
-
-void rguard__state_requests_attempted(rguard_replica *rep, bool is_stored)
-{
-    FOR_EACH_PEER (c, &rep->peers) {
-        c->boot.asks.attempt = is_stored ? RGUARD_ATTEMPT_STORED : RGUARD_ATTEMPT_FAILED;
-        c->boot.asks.has_found_none &= !is_stored;
-    }
-}

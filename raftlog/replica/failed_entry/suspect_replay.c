@@ -1,0 +1,178 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file begins the replay of a suspect, and acts on its outcome. suspect.h has the rules.
+ *
+ * Tests: tests/integration/test_donor.py and tests/sim/schedules/donor_*.sched. */
+#include "guard/support/testing.h"
+#include "raftlog/replica/replica.h"
+#include "wal/disk/data_dir.h"
+
+/* ---- the replay begins ----------------------------------------------------------------------- */
+
+/* Tells whether this directory has a snapshot from before @entry that its log continues, or the whole log. */
+static bool has_base(const rguard_replica *rep, uint64_t entry)
+{
+    struct raft_snapshot *s = rguard__snapshot_below(&rep->storage, entry);
+    const bool has = s != NULL || rguard__log_begins(&rep->node) <= 1;
+    rguard__snapshot_free(s);
+    return has;
+}
+
+static bool has_saved(const rguard_replica *rep, uint64_t entry)
+{
+    const uint64_t newest = rguard__snapshot_index(rep->raft);
+    /* Without digests any snapshot with the entry will do, and another would push out the one before that. */
+    if (!rguard__compares_digests(&rep->peers)) {
+        return newest >= entry;
+    }
+    return rep->suspect.saved >= entry && newest >= rep->suspect.saved;
+}
+
+bool rguard__suspect_is_ready(const rguard_replica *rep, uint64_t blocked_at)
+{
+    const uint64_t entry = rguard__suspect_entry(rep);
+    if (entry == 0) {
+        return false;
+    }
+    /* Without digests nothing ends a suspicion but the replay, so it may be long out of date. */
+    if (!rguard__compares_digests(&rep->peers) && blocked_at != entry) {
+        return false;
+    }
+    return has_saved(rep, entry) || rguard__snapshot_waits(rep->storage.backoff.crashes);
+}
+
+/* Returns the index and digest of the saved state, or of the present one if there is none. */
+static struct rguard_digest_at first_result(rguard_replica *rep, uint64_t entry)
+{
+    struct raft_snapshot *s =
+        has_saved(rep, entry) ? rguard__snapshot_below(&rep->storage, UINT64_MAX) : NULL;
+    struct rguard_snapshot_reader r = {.file = NULL};
+    struct rguard_digest_at first = {rguard__engine_index(&rep->node, rep->raft),
+                                     rep->apply.digests.present};
+    if (s != NULL && s->index >= entry &&
+        rguard__reader_open(&r, rep->node.disk, s->index, s->term) == 0) {
+        first = (struct rguard_digest_at){s->index, r.head.recorded.digest};
+    }
+    rguard__reader_close(&r);
+    rguard__snapshot_free(s);
+    return first;
+}
+
+static bool may_rebuild(const rguard_replica *rep)
+{
+    /* Any other block than a failed entry's has its own way to end (blocked.h). */
+    if (rep->blocked.why != RGUARD_BLOCK_NONE && rep->blocked.why != RGUARD_BLOCK_FAILED) {
+        return false;
+    }
+    return rguard__may(&rep->node, RGUARD_MAY_BEGIN | RGUARD_MAY_TALK | RGUARD_MAY_CHANGE) &&
+           !rguard__stores_snapshot(rep->raft);
+}
+
+/* Records a replay for @entry, unless the pause after the last one still runs. The first is due at once. */
+static bool count_replay(rguard_replica *rep, uint64_t entry)
+{
+    const enum rguard_delay delay = RGUARD_DELAY_REBUILD_TO_CONFIRM;
+    const uint64_t waited_ms = rguard__now(&rep->node) - rep->suspect.since_ms;
+    return rguard__recomputation_record(
+        rep, rguard__recomputation_due(rep, entry, delay,
+                                       rguard__delay_ms(&rep->node, delay, 0) + waited_ms));
+}
+
+/* Gives up the state, to compute it anew from before @entry. Its digest is then compared at @index. */
+static void replay(rguard_replica *rep, uint64_t entry, uint64_t index)
+{
+    if (!rguard__mark_doubted(&rep->storage, entry)) {
+        rguard__suspect_replay_drop(rep);
+        return;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "this replica reloads: %s",
+                rguard__end_rule(RGUARD_END_UNCONFIRMED)->words);
+    rep->suspect.compares_at = index;
+    rep->suspect.outcome = RGUARD_REPLAY_IS_OPEN;
+    rguard__recompute(rep, RGUARD_END_UNCONFIRMED);
+}
+
+void rguard__suspect_replay(rguard_replica *rep)
+{
+    struct rguard_node *node = &rep->node;
+    const uint64_t entry = rguard__suspect_entry(rep);
+    RGUARD_ASSERT(entry != 0 && !rguard__suspect_replays(rep));
+    if (!may_rebuild(rep)) {
+        return;
+    }
+    /* No replay can pass the entry, so none can contradict the state. */
+    if (!has_base(rep, entry)) {
+        rep->suspect.checked = entry;
+        return;
+    }
+    const struct rguard_digest_at first = first_result(rep, entry);
+    if (!count_replay(rep, entry)) {
+        return;
+    }
+    rguard__suspect_replay_drop(rep);
+    if (rguard__marker_make(node, RGUARD_MARKER_EXPECTED,
+                            rguard__suspect_result(first.index, first.digest)) == 0 &&
+        rguard__marker_make(node, RGUARD_MARKER_REPLAY, first.index) == 0) {
+        replay(rep, entry, first.index);
+    } else {
+        rguard__suspect_replay_drop(rep);
+    }
+}
+
+/* ---- its outcome ----------------------------------------------------------------------------- */
+
+/* Tells whether the replay has stopped before the saved state: at an entry that fails, or for want of a base. */
+static bool has_failed(const rguard_replica *rep)
+{
+    return rguard__awaits_state(rep) || (rep->blocked.why == RGUARD_BLOCK_FAILED &&
+                                         rep->blocked.index <= rguard__suspect_saved_at(rep));
+}
+
+/* A replica that awaits a state tries all its snapshots again by itself. A blocked one needs a new process. */
+static void return_to_saved_state(rguard_replica *rep)
+{
+    const bool has_saved_state =
+        rguard__snapshot_in_log(&rep->storage) >= rguard__suspect_saved_at(rep);
+    if (has_saved_state) {
+        rguard__withheld_clear(&rep->storage);
+    }
+    rguard__suspect_replay_drop(rep);
+    if (has_saved_state && !rguard__lacks_state(&rep->node)) {
+        rguard__node_end(&rep->node, RGUARD_END_REPLAY_FAILED);
+    }
+}
+
+static void judge_replay(rguard_replica *rep)
+{
+    const struct rguard_suspect *s = &rep->suspect;
+    const uint64_t entry = rguard__marker(&rep->node, RGUARD_MARKER_DOUBTED);
+    if (s->outcome == RGUARD_REPLAY_IS_OPEN && has_failed(rep)) {
+        return_to_saved_state(rep);
+    } else if (!may_rebuild(rep) || !rguard__has_applied(rep, rguard__suspect_saved_at(rep))) {
+        return;
+    } else if (s->compares_at != 0) {
+        rguard__suspect_compare(rep);
+    } else if (s->outcome == RGUARD_REPLAY_IS_OPEN ||
+               rep->peers.agreement.shared_at >= rguard__suspect_saved_at(rep)) {
+        /* A restart has voided the comparison, or a peer has confirmed the second result. */
+        rguard__suspect_accept_replay(rep);
+    } else if (s->outcome == RGUARD_REPLAYS_DIFFER) {
+        rguard__suspect_replay_drop(rep);
+        rguard__hand_over(rep, RGUARD_HANDOVER_FAULT, 0);
+        rguard__poison_replica(rep, "three computations of its state have given three digests",
+                               "fix the engine");
+    } else if (count_replay(rep, entry)) {
+        replay(rep, entry, rguard__suspect_saved_at(rep));
+    }
+}
+
+void rguard__suspect_tick(rguard_replica *rep)
+{
+    if (!rguard__may(&rep->node, RGUARD_MAY_BEGIN | RGUARD_MAY_STORE)) {
+        return;
+    }
+    if (rguard__suspect_replays(rep)) {
+        judge_replay(rep);
+    } else {
+        rguard__suspect_review(rep);
+    }
+}
