@@ -82,10 +82,15 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     return 0;
 }
 
+static uint64_t digest_of(struct database d)
+{
+    return (has("stored_digest") ? 0 : d.count) + (uint64_t)number("seed=");
+}
+
 static uint64_t digest(void *user)
 {
     (void)user;
-    return (has("stored_digest") ? 0 : db.count) + (uint64_t)number("seed=");
+    return digest_of(db);
 }
 
 static int commit(void *user, const struct rguard_mark *mark)
@@ -182,6 +187,15 @@ static int load(void *user, const struct rguard_load *what)
     return rv;
 }
 
+static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t *result)
+{
+    char path[PATH_MAX];
+    (void)user;
+    snprintf(path, sizeof path, "%s/db", what->dir);
+    *result = digest_of(read_database(path));
+    return 0;
+}
+
 static void barrier_applied(struct raft_barrier *request, int status)
 {
     (void)request;
@@ -213,7 +227,8 @@ static void configure(struct rguard_replica_options *o)
                                           .view_open = view_open,
                                           .view_files = view_files,
                                           .view_close = view_close,
-                                          .load = load};
+                                          .load = load,
+                                          .digest_snapshot = digest_snapshot};
     engine.commit = has("in_memory") ? NULL : commit;
     engine.durable = has("in_memory") ? NULL : durable;
     engine.digest = has("no_digest") ? NULL : digest;

@@ -6,6 +6,8 @@
  *
  *     links_alone          RGUARD_ENGINE_LINK_ALONE
  *     declares_nothing     it has no immutable_files
+ *     verifies_nothing     it has no digest_snapshot()
+ *     no_digest            it has no digest()
  *     no_scrub             the scrub is off
  *     slow_scrub           it takes a step every 100 ms
  *     ballast              snapshots also have the files a.blob and b.blob
@@ -106,10 +108,17 @@ static void crash(void)
     *(volatile char *)mmap(NULL, 1, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0) = 1;
 }
 
-static int strike(const char *bug)
+static bool is_right(const char *dir, uint64_t table)
 {
     uint32_t data[TABLE_WORDS], expected[TABLE_WORDS];
     char path[PATH_MAX];
+    fill(expected, table);
+    return get(table_path(path, dir, table), data, sizeof data) &&
+           memcmp(data, expected, sizeof data) == 0;
+}
+
+static int strike(const char *bug)
+{
     if (strcmp(bug, "fault") == 0 && unlink("armed") == 0) {
         crash();
     }
@@ -117,9 +126,7 @@ static int strike(const char *bug)
         (void)usleep(250000);
     }
     for (uint64_t t = first_table(); strcmp(bug, "check") == 0 && t <= db.count; t++) {
-        fill(expected, t);
-        if (!get(table_path(path, "db", t), data, sizeof data) ||
-            memcmp(data, expected, sizeof data) != 0) {
+        if (!is_right("db", t)) {
             if (has("crashes")) {
                 crash();
             }
@@ -220,17 +227,32 @@ static int load(void *user, const struct rguard_load *what)
     return get(path, &db, sizeof db) ? carry(what->dir, "db", db.count, rename) : RGUARD_ECORRUPT;
 }
 
+static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t *result)
+{
+    struct current saved = {.count = 0};
+    char path[PATH_MAX];
+    (void)user;
+    snprintf(path, sizeof path, "%s/CURRENT", what->dir);
+    bool is_intact = get(path, &saved, sizeof saved);
+    for (const char *const *name = what->new_files; *name != NULL && is_intact; name++) {
+        is_intact = strstr(*name, ".sst") == NULL || is_right(what->dir, strtoull(*name, NULL, 10));
+    }
+    *result = saved.count;
+    return is_intact ? 0 : RGUARD_ECHECKSUM;
+}
+
 static void configure(struct rguard_replica_options *o)
 {
     static struct rguard_engine engine = {.size = sizeof engine,
                                           .apply = apply,
-                                          .digest = digest,
                                           .commit = commit,
                                           .durable = durable,
                                           .view_open = view_open,
                                           .view_files = view_files,
                                           .view_close = view_close,
                                           .load = load};
+    engine.digest = has("no_digest") ? NULL : digest;
+    engine.digest_snapshot = has("verifies_nothing") ? NULL : digest_snapshot;
     engine.immutable_files = has("declares_nothing") ? NULL : "*.blob *.sst";
     engine.flags = has("links_alone") ? RGUARD_ENGINE_LINK_ALONE : 0;
     engine.flags |= has("verified_later") ? RGUARD_ENGINE_VERIFY_AFTER_LOAD : 0;

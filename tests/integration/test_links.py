@@ -163,8 +163,11 @@ class Alone(LinksTest):
         flip_a_bit(node.home / "b.blob")
         until(lambda: not node.takes("put +") and "a file that a snapshot links is damaged" in node.said(), pause=0)
 
-    def test_an_engine_that_verifies_no_file_is_told(self) -> None:
-        node = Tables(self).start(ALONE)
+    def test_an_engine_that_verifies_no_file_starts_only_without_a_digest_and_is_told(self) -> None:
+        node = Tables(self).start(f"{ALONE} verifies_nothing")
+        self.assertEqual(node.exit_code(), REFUSED)
+        self.assertIn("needs digest_snapshot: add that callback", node.said())
+        node.start(f"{ALONE} verifies_nothing no_digest")
         self.write([node], 1)
         self.assertIn("has no digest_snapshot() to verify them", node.said())
         self.assertIn("note unverified_files", self.tool(f"rguard-status {node.peers}"))

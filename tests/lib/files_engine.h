@@ -10,6 +10,7 @@
  * every byte. */
 #include <raftguard/raftlog.h>
 
+#include <ctype.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -110,19 +111,43 @@ static inline void files_view_close(void *user, void *view)
     (void)user, (void)view;
 }
 
+/* Tells whether the file at @path is an intact table, and sets *@table to its number. */
+static inline bool files_check(const char *path, uint32_t *table)
+{
+    uint32_t words[FILES_WORDS], expected[FILES_WORDS];
+    if (!files_get(path, words, sizeof words)) {
+        return false;
+    }
+    *table = words[0];
+    files_contents(*table, expected);
+    return memcmp(words, expected, sizeof words) == 0;
+}
+
+static inline int files_digest_snapshot(void *user, const struct rguard_load *what,
+                                        uint64_t *digest)
+{
+    char path[512];
+    uint32_t table;
+    (void)user;
+    snprintf(path, sizeof path, "%s/count", what->dir);
+    bool is_good = files_get(path, digest, sizeof *digest);
+    for (const char *const *name = what->new_files; *name != NULL && is_good; name++) {
+        snprintf(path, sizeof path, "%s/%s", what->dir, *name);
+        is_good = !isdigit((unsigned char)**name) || files_check(path, &table);
+    }
+    return is_good ? 0 : RGUARD_ECHECKSUM;
+}
+
 /* Checks the table at @path, and takes it over. Returns its bit among those from @first on, or 0. */
 static inline unsigned files_take(const struct files_engine *e, const char *path, uint32_t first)
 {
-    uint32_t words[FILES_WORDS], expected[FILES_WORDS];
+    uint32_t table;
     char own[256];
-    if (!files_get(path, words, sizeof words) || words[0] - first >= FILES_TABLES) {
+    if (!files_check(path, &table) || table - first >= FILES_TABLES) {
         return 0;
     }
-    files_contents(words[0], expected);
-    snprintf(own, sizeof own, "%s/%u", e->dir, words[0]);
-    return memcmp(words, expected, sizeof words) == 0 && rename(path, own) == 0
-               ? 1u << (words[0] - first)
-               : 0;
+    snprintf(own, sizeof own, "%s/%u", e->dir, table);
+    return rename(path, own) == 0 ? 1u << (table - first) : 0;
 }
 
 static inline int files_load(void *user, const struct rguard_load *what)
@@ -160,6 +185,7 @@ static inline void files_engine_init(struct files_engine *e, const char *parent,
                                           .view_files = files_view_files,
                                           .view_close = files_view_close,
                                           .load = files_load,
+                                          .digest_snapshot = files_digest_snapshot,
                                           .immutable_files = "*.sst"},
                                .id = id};
     snprintf(e->dir, sizeof e->dir, "%s/tables-%u-%u", parent, id, group);

@@ -38,6 +38,10 @@ bool excused(struct world *w, enum excuse which)
         (whole == EXCUSE_OLD_RELEASE && !has_directory_without_id(w))) {
         return false;
     }
+    /* One fault can make a majority wrong only through a snapshot that no second member could confirm. */
+    if (which == EXCUSE_WRONG_MAJORITY && damage_has_one_cause(w)) {
+        return w->unconfirmed != 0 && excused(w, EXCUSE_UNCONFIRMED);
+    }
     if (w->verbose && w->count.excuses[whole] == 0) {
         printf("%*sexcuse: %s\n", 12, "", excuses[whole].name);
     }

@@ -89,14 +89,28 @@ static int load_begin(void *user, const struct rguard_load *what)
     return t.refuses ? RGUARD_EREFUSED : 0;
 }
 
+static int read_files(const char *dir, void *state)
+{
+    int fd = open_in(dir, "state", O_RDONLY);
+    ssize_t n = pread(fd, state, STATE, WORDS);
+    close(fd);
+    return n == STATE ? close(open_in(dir, "empty", O_RDONLY)) : -EIO;
+}
+
+static int digest_files(void *user, const struct rguard_load *what, uint64_t *digest)
+{
+    const struct test_engine *e = user;
+    typeof(*e->state) saved = {};
+    const int rv = read_files(what->dir, &saved);
+    *digest = saved.digest;
+    return rv;
+}
+
 static int load(void *user, const struct rguard_load *what)
 {
     struct test_engine *e = user;
     if (what->dir != NULL) {
-        int fd = open_in(what->dir, "state", O_RDONLY);
-        ssize_t n = pread(fd, e->state, STATE, WORDS);
-        close(fd);
-        return n == STATE ? close(open_in(what->dir, "empty", O_RDONLY)) : -EIO;
+        return read_files(what->dir, e->state);
     }
     while (t.loads_wait && rguard_stream_read(what->stream, NULL, 0) == 0) {
         t.waiting = true;
@@ -124,6 +138,7 @@ static void prepare(struct test_node *node, struct rguard_replica_options *o)
     e->view_open = view_open;
     e->view_write = t.files ? NULL : view_write;
     e->view_files = t.files ? view_files : NULL;
+    e->digest_snapshot = t.files ? digest_files : NULL;
     e->view_close = view_close;
     e->load_begin = load_begin;
     e->load = load;

@@ -23,8 +23,8 @@
  *     void View::write(snapshot_writer &out);           runs on a worker; a database may have
  *     void View::write_files(const char *dir);          this one in its place
  *     void load(snapshot_reader &in);                   may run on a worker
- *     std::uint64_t digest_snapshot(snapshot_reader &in) const;   is optional; it runs on a worker,
- *                                                                 and must not touch the state
+ *     std::uint64_t digest_snapshot(snapshot_reader &in) const;   is optional without write_files();
+ *                                                       it runs on a worker, and must not touch the state
  *     void prepare_view();                              is optional, and runs on a worker
  *
  * A DATABASE ON DISK adds these to either kind:

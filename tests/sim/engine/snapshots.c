@@ -388,7 +388,7 @@ void snapshots_callbacks(const struct engine *e, struct rguard_engine *out)
     }
     /* An engine of this kind resembles the RocksDB adapter. Every load on disk ends with a flush. */
     out->flags |= s->on_disk && s->verified_later ? RGUARD_ENGINE_DURABLE_LOAD : 0;
-    out->digest_snapshot = s->checks_snapshots ? digest_snapshot : NULL;
+    out->digest_snapshot = setup_checks_snapshots(s) ? digest_snapshot : NULL;
     out->restore = loads ? NULL : restore;
     out->load = loads ? load : NULL;
     out->load_begin = loads && s->load_hooks ? load_begin : NULL;

@@ -109,7 +109,7 @@ static bool keeps_hash(const struct node *n, uint64_t inode)
 void damage_before_checkpoint(struct node *n)
 {
     struct damage_to_state *d = &n->w->damage;
-    for (unsigned key = 0; key < RECORDS && !setup_of(n)->checks_snapshots; key++) {
+    for (unsigned key = 0; key < RECORDS && !setup_checks_snapshots(setup_of(n)); key++) {
         d->is_saved |= engine_is_damaged(n->engine, key) && !keeps_hash(n, inode_of(n, key));
     }
     n->victim.is_hashed_anew |=
@@ -120,7 +120,7 @@ void damage_before_checkpoint(struct node *n)
 void damage_saving(struct node *n)
 {
     bool is_refused = false;
-    for (unsigned key = 0; key < RECORDS && setup_of(n)->checks_snapshots; key++) {
+    for (unsigned key = 0; key < RECORDS && setup_checks_snapshots(setup_of(n)); key++) {
         is_refused = is_refused || engine_is_damaged(n->engine, key);
     }
     if (n->victim.extent == DAMAGE_IS_IN_STATE && !is_refused) {
@@ -287,10 +287,9 @@ static bool may_have_damage(struct node *n, bool is_own)
     if (is_own) {
         return n->victim.extent != DAMAGE_IS_GONE && excused(w, EXCUSE_LATENT_DAMAGE);
     }
-    const bool is_unchecked =
-        !world_compares_digests(w) || (!setup_of(n)->checks_snapshots && !load_shows_damage(w));
-    const bool spreads = is_unchecked ? excused(w, EXCUSE_LATENT_DAMAGE)
-                                      : w->unconfirmed != 0 && excused(w, EXCUSE_UNCONFIRMED);
+    const bool spreads = !world_compares_digests(w)
+                             ? excused(w, EXCUSE_LATENT_DAMAGE)
+                             : w->unconfirmed != 0 && excused(w, EXCUSE_UNCONFIRMED);
     w->damage.has_spread |= spreads;
     return spreads;
 }
@@ -318,8 +317,8 @@ static bool has_damage_of_lying_peer(struct node *n, unsigned key)
     FOR_EACH_NODE (x, n->w) {
         has_source = has_source || (x->lied && has_state(x) && engine_is_damaged(x->engine, key));
     }
-    return has_source && engine_is_damaged(n->engine, key) && !setup_of(n)->checks_snapshots &&
-           !load_shows_damage(n->w);
+    return has_source && engine_is_damaged(n->engine, key) &&
+           !setup_checks_snapshots(setup_of(n)) && !world_compares_digests(n->w);
 }
 
 bool damage_explains_value(struct node *n, unsigned key, uint64_t op)
@@ -451,8 +450,18 @@ bool damage_has_majority(struct world *w)
     FOR_EACH_NODE (n, w) {
         damaged += members != NULL && rguard__conf_votes(members, n->id) && has_damaged_state(n);
     }
-    return damaged > 1 && !w->schedule->setup.checks_snapshots &&
+    return damaged > 1 && !setup_checks_snapshots(&w->schedule->setup) &&
            rguard__is_majority(members, damaged);
+}
+
+bool damage_has_one_cause(struct world *w)
+{
+    unsigned faults = w->damage.strikes;
+    FOR_EACH_NODE (n, w) {
+        faults += n->silent_errors;
+    }
+    /* A bug that the members share is a fault on each. */
+    return faults == 1 && w->shared.load != LOAD_DROPS;
 }
 
 bool damage_leaves_no_source(const struct node *n)
@@ -464,7 +473,7 @@ bool damage_leaves_no_source(const struct node *n)
     }
     /* A sole voter that does not verify its snapshots has none that loads rightly on a new member. */
     if (lone_victim(n->w) != NULL && !is_alone && d->n_spoiled > 0 &&
-        !setup_of(n)->checks_snapshots && load_shows_damage(n->w)) {
+        !setup_checks_snapshots(setup_of(n)) && load_shows_damage(n->w)) {
         return true;
     }
     return n->victim.strikes > 0 && (setup_of(n)->no_repair || (is_alone && n->has_trimmed_log));

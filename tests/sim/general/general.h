@@ -137,6 +137,8 @@ void damage_judge_digest(struct node *n, bool is_right);
 void damage_judge_refusal(struct node *n, unsigned key);
 /* Tells whether two damaged voters are a majority, and have saved their states without checking them. */
 bool damage_has_majority(struct world *w);
+/* Tells whether all wrong states of the run stem from a single fault. */
+bool damage_has_one_cause(struct world *w);
 /* Returns true if @n is damaged, and may take no peer's state, or has no peer and no whole log. */
 bool damage_leaves_no_source(const struct node *n);
 /* Tells whether a value in @e has a flipped bit. */

@@ -37,6 +37,11 @@ bool setup_has_option(const struct setup *s)
     return has;
 }
 
+bool setup_checks_snapshots(const struct setup *s)
+{
+    return s->checks_snapshots || (s->saves == SAVES_FILES && !s->no_digest);
+}
+
 void setup_print(const struct setup *s, FILE *to)
 {
     struct setup copy = *s;

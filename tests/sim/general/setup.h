@@ -42,7 +42,7 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(needs_space, 1) /* On disk, it commits nothing more once a write has found the disk full. */ \
     X(no_digest, 1)   /* It has no digest(). */                                                    \
     X(history, 1)     /* With files and checksums, its digest is of all writes so far. */          \
-    X(checks_snapshots, 1) /* It has digest_snapshot(). */                                         \
+    X(checks_snapshots, 1) /* It has digest_snapshot(), as it has with files and a digest. */      \
     X(prefetches, 1)       /* It has prefetch(). */                                                \
     X(concurrent, 1)       /* With commit(), it sets RGUARD_ENGINE_CONCURRENT_QUERIES. */          \
     X(version, 100)        /* This is engine.version, which some commands need. */                 \
@@ -94,6 +94,8 @@ struct setup
 unsigned *setup_setting(struct setup *s, size_t i);
 /* Tells whether @s has a setting that rguard_main() lacks, unless a flag asks for it. */
 bool setup_has_option(const struct setup *s);
+/* Tells whether the engine of @s has digest_snapshot(). One that saves files and has a digest must. */
+bool setup_checks_snapshots(const struct setup *s);
 /* Prints the line of @s, if it is drawn. */
 void setup_print(const struct setup *s, FILE *to);
 /* Parses the words after "setup". Returns NULL, or what is wrong with them. */
