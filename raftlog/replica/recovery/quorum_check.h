@@ -16,6 +16,10 @@ struct rguard_quorum_check
     bool is_ready, has_served;
     /* True once this process has answered a command or a query, even if it has never caught up with its leader. */
     bool has_answered;
+    /* The voter @ahead has said at this time (ms) that it rebuilds its database before this replica. Its turn
+     * lasts while @turn runs. */
+    uint64_t ahead, ahead_ms;
+    struct rguard_timeout turn;
 };
 
 /* Returns the place of this replica, if the configuration has these @members. */
@@ -37,6 +41,13 @@ bool rguard__is_spared_since(rguard_replica *rep, uint64_t *round);
 /* Returns true if @leader has reached a majority of the voters without this replica since the round *@round.
  * If that is 0, the leader is asked first. Those voters need not be ready for clients. */
 bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t *round);
+/* Asks the other voters, and returns true if one of them has lately said that it is ready. Call it at every tick. */
+bool rguard__some_peer_is_ready(rguard_replica *rep);
+/* Tells the other voters that this replica waits to rebuild a database in doubt, as it has for @waited_ms. Returns
+ * true if it is its turn. Call it at every tick. */
+bool rguard__has_turn_to_rebuild(rguard_replica *rep, uint64_t waited_ms);
+/* Tells them that this replica takes its turn. Call it at every tick until the new state is loaded. */
+void rguard__rebuild_announce(rguard_replica *rep);
 /* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no request. */
 bool rguard__is_ready_reply(const uint8_t *body);
 /* Records the reply of @peer in such a frame, or answers its quorum check. This replica @is_ready or not. */

@@ -21,7 +21,8 @@
 enum rguard_remedy {
     /* A follower that is far behind gives up its right state for a member's snapshot (snapshot/fetch_state.c). */
     RGUARD_REMEDY_SKIP_BACKLOG,
-    /* A member gives up a database that it has kept over two faults (database.c). */
+    /* A member gives up a database that it has kept over two faults (database.c). One that is in doubt serves
+     * nobody, so it goes in its member's turn without this permission too (doubt.c). */
     RGUARD_REMEDY_REBUILD_DATABASE,
     /* A member gives up its log and its snapshots, and the leader sends all anew (repair.c). */
     RGUARD_REMEDY_RESYNC,
