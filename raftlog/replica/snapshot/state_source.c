@@ -77,6 +77,10 @@ static bool can_save(const rguard_replica *rep, const struct rguard_state_reques
     if (r->wanted == 0 || rguard__engine_index(&rep->node, rep->raft) < r->least) {
         return false;
     }
+    /* A database in doubt is not saved, so its member has only its older snapshots. */
+    if (rguard__database_is_in_doubt(rep)) {
+        return false;
+    }
     /* The pause after a snapshot that nobody has confirmed is over within the peer's turn. Others may be long. */
     return !rguard__compaction_pauses(&rep->storage) ||
            rep->storage.backoff.pause.until_ms <=
