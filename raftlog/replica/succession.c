@@ -137,6 +137,10 @@ static bool is_fit(const rguard_replica *rep)
     if (!rguard__is_trusted(&rep->node) || rep->full.now) {
         return false;
     }
+    /* As the leader it would take no request. */
+    if (rguard__database_is_in_doubt(rep)) {
+        return false;
+    }
     /* A snapshot that arrives is about to replace the state, and a slow one of its own to block the loop. */
     if (rep->transfers.receiver != NULL || rguard__turn_is_near(rep)) {
         return false;
