@@ -282,6 +282,9 @@ static const struct rguard_trouble rows[] = {
      "load\" in the manual's Troubleshooting."},
     {"no_state", LASTS, CRITICAL, "The member's snapshots are corrupt, so it has no state.",
      "Wait, and start the members that are down. Check the device that holds {dir}."},
+    {"in_doubt", LASTS, WARNING,
+     "The member's database may have had a wild write, so it serves nobody until it is rebuilt.",
+     "Wait. If it lasts, start the members that are down, and mend the troubles of the others."},
     {"load_fails", LASTS, CRITICAL, "The engine fails to load intact snapshots.",
      "Fix how the engine loads a snapshot, or run the build that has written them. The member "
      "keeps its files, and tries again by itself. Restart no member that still has its state."},

@@ -32,6 +32,9 @@ const char *rguard__state_word(const rguard_replica *rep)
     if (rguard__awaits_state(rep)) {
         return rguard__no_state_word(rep);
     }
+    if (rguard__database_is_in_doubt(rep)) {
+        return "in_doubt";
+    }
     if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
         return rguard_standing_name(rguard__standing(rep));
     }
