@@ -79,7 +79,7 @@ $(call program,table-node,tests/integration/front_end.c tests/integration/table_
 $(patsubst %,$(B)/tests/integration/test_%,interim links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
-$(patsubst %,$(B)/tests/integration/test_%,release remedies lost_writes): | $(B)/librguard-heap.so
+$(patsubst %,$(B)/tests/integration/test_%,release remedies lost_writes doubted_database): | $(B)/librguard-heap.so
 $(B)/tests/integration/test_release: | $(B)/bin/account-memory-bug
 $(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb: | $(call have,rocksdb/c.h,$(B)/bin/example-rocksdb $(B)/bin/rocksdb-ledger)
 

@@ -441,6 +441,7 @@ static int strike(const char *bug)
         return unlinkat(home, "armed", 0) == 0 ? strike(bug + 5) : 0;
     }
     IF("wild", store_wildly(NULL))
+    IF("spoil", *(volatile uint64_t *)count += 1000; *(volatile char *)(forty << 32) = 1)
     IF("smash", smash_stack())
     IF("recurse", recurse("a"))
     IF("abort", abort())

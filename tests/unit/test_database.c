@@ -258,12 +258,14 @@ TEST_SHELL(a_fault_leaves_the_database_only_if_the_heap_was_found_intact)
         const bool keeps = check == RGUARD__CRASH_OUTSIDE || (check != 0 && asks);
         const uint32_t flags = RGUARD__CRASH_FAULT | fault | check;
         assert_case(number, start_after(flags, 0), keeps ? KEPT : REPLACED);
-        assert_case(number, rguard__database_is_due(rep),
-                    keeps && check == RGUARD__CRASH_WILD_WRITE);
+        const bool doubts = keeps && check == RGUARD__CRASH_WILD_WRITE;
+        assert_case(number, rguard__database_is_due(rep), doubts);
+        assert_case(number, rguard__database_is_in_doubt(rep), doubts);
         assert_case(number, start(), keeps ? KEPT : REPLACED);
         assert_case(number, start_after(flags, 0), keeps && asks ? KEPT : REPLACED);
         const bool is_entrys = fault == RGUARD__CRASH_IN_ENTRY && check == RGUARD__CRASH_INTACT;
         assert_case(number, rguard__database_is_due(rep), keeps && asks && !is_entrys);
+        assert_case(number, rguard__database_is_in_doubt(rep), doubts);
     }
 }
 
@@ -382,6 +384,63 @@ TEST_SHELL(a_new_database_does_not_inherit_the_faults_of_the_old_one)
     assert_false(ends_process(rguard__database_tick));
     assert_int_equal(start_after(OUTSIDE, 0), KEPT);
     assert_false(rguard__database_is_due(rep));
+}
+
+/* ---- the rebuild after a wild write ---------------------------------------------------------- */
+
+#define WILD (RGUARD__CRASH_FAULT | RGUARD__CRASH_WILD_WRITE)
+
+enum { AWAITS_TURN = 4, TAKES_TURN };
+
+/* Returns after how many election timeouts the database is rebuilt. Up to the timeout @until, node 2 sends a
+ * message of this @kind in each, and from then on it is connected only if it @stays. */
+static unsigned timeouts_to_rebuild(uint8_t kind, unsigned until, bool stays)
+{
+    for (unsigned n = 0;; n++) {
+        if (n < until) {
+            rguard__quorum_check_frame(rep, 2, (const uint8_t[16]){kind}, false);
+        } else if (!stays) {
+            disconnect(2);
+        }
+        assert_false(ends_process(rguard__database_tick));
+        if (rep->recovery.doubt.has_turn) {
+            assert_true(ends_process(rguard__database_tick));
+            return n;
+        }
+        assert_true(n < 1000 && rguard__database_is_in_doubt(rep));
+        wait_timeouts(1);
+    }
+}
+
+TEST_SHELL(a_database_in_doubt_is_rebuilt_in_its_turn_although_nobody_is_ready)
+{
+    static const struct
+    {
+        uint8_t kind;
+        unsigned until;
+        bool stays;
+        unsigned timeouts;
+    } rows[] = {{AWAITS_TURN, 0, false, 1},
+                {AWAITS_TURN, 999, true, 1}, /* The lower id goes first. */
+                {TAKES_TURN, 10, true, 11},
+                {TAKES_TURN, 10, false, 30},
+                {TAKES_TURN, 999, true, 120}};
+    FOR_EACH_ROW (row, rows) {
+        begin(3);
+        assert_case(row - rows, start_after(WILD, 0), KEPT);
+        assert_case(row - rows, timeouts_to_rebuild(row->kind, row->until, row->stays),
+                    row->timeouts);
+        assert_case(row - rows, start(), REPLACED);
+        assert_case(row - rows, rguard__database_is_in_doubt(rep), false);
+    }
+}
+
+TEST_SHELL(a_later_fault_ends_no_doubt)
+{
+    begin(3);
+    assert_int_equal(start_after(WILD, 0), KEPT);
+    assert_int_equal(start_after(OUTSIDE, 0), KEPT);
+    assert_true(rguard__database_is_in_doubt(rep));
 }
 
 /* ---- other ends ------------------------------------------------------------------------------ */
