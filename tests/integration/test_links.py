@@ -164,7 +164,7 @@ class Alone(LinksTest):
         until(lambda: not node.takes("put +") and "a file that a snapshot links is damaged" in node.said(), pause=0)
 
     def test_an_engine_that_verifies_no_file_starts_only_without_a_digest_and_is_told(self) -> None:
-        node = Tables(self).start(f"{ALONE} verifies_nothing")
+        node = Tables(self).start(f"{ALONE} verifies_nothing", ready=False)
         self.assertEqual(node.exit_code(), REFUSED)
         self.assertIn("needs digest_snapshot: add that callback", node.said())
         node.start(f"{ALONE} verifies_nothing no_digest")

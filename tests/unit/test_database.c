@@ -408,6 +408,7 @@ static unsigned timeouts_to_rebuild(uint8_t kind, unsigned until, bool stays)
             return n;
         }
         assert_true(n < 1000 && rguard__database_is_in_doubt(rep));
+        fake_channel_drain(&s.net, 0);
         wait_timeouts(1);
     }
 }

@@ -99,10 +99,10 @@ static int read_files(const char *dir, void *state)
 
 static int digest_files(void *user, const struct rguard_load *what, uint64_t *digest)
 {
-    const struct test_engine *e = user;
-    typeof(*e->state) saved = {};
-    const int rv = read_files(what->dir, &saved);
-    *digest = saved.digest;
+    uint64_t saved[STATE / sizeof(uint64_t)] = {};
+    (void)user;
+    const int rv = read_files(what->dir, saved);
+    *digest = saved[2]; /* The state ends with its digest. */
     return rv;
 }
 
