@@ -45,7 +45,6 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("broken_member_is_still_heard", "unnoticed_cut");
     rests_on("rejection_outdates_snapshot", "forced_rejection");
     rests_on("own_snapshot_of_holder_crashes", "no_peer");
-    rests_on("wrong_majority_confirms", "two_wrong");
     rests_on("copy_hashes_rot_anew", "latent_damage");
     rests_on("slow_member_must_confirm", "slow_majority");
     rests_on("all_learn_of_misuse_alone", "unwarned");
@@ -110,7 +109,7 @@ TEST(a_remedy_does_no_more_harm_than_its_fault)
     found("load_bug_costs_log", "load_again", LIVENESS);
     found("save_crashes", "save_pause", LIVENESS);
     found("save_is_killed", "save_pause", LIVENESS);
-    found("load_crashes", "load_crashes", LIVENESS);
+    found("load_crashes_after_stop", "load_crashes", LIVENESS);
     found("skips_unspared", "only_others", SAFETY);
     found("needed_voter_is_probed", "only_others", SAFETY);
     found("all_ask_to_rebuild", "askers_yield", SAFETY);

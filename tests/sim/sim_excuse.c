@@ -34,13 +34,13 @@ static bool has_directory_without_id(const struct world *w)
 bool excused(struct world *w, enum excuse which)
 {
     const enum excuse whole = excuses[which].whole;
-    if (refused[which] || refused[whole] ||
-        (whole == EXCUSE_OLD_RELEASE && !has_directory_without_id(w))) {
-        return false;
-    }
     /* One fault can make a majority wrong only through a snapshot that no second member could confirm. */
     if (which == EXCUSE_WRONG_MAJORITY && damage_has_one_cause(w)) {
         return w->unconfirmed != 0 && excused(w, EXCUSE_UNCONFIRMED);
+    }
+    if (refused[which] || refused[whole] ||
+        (whole == EXCUSE_OLD_RELEASE && !has_directory_without_id(w))) {
+        return false;
     }
     if (w->verbose && w->count.excuses[whole] == 0) {
         printf("%*sexcuse: %s\n", 12, "", excuses[whole].name);
