@@ -260,12 +260,12 @@ TEST_SHELL(a_fault_leaves_the_database_only_if_the_heap_was_found_intact)
         assert_case(number, start_after(flags, 0), keeps ? KEPT : REPLACED);
         const bool doubts = keeps && check == RGUARD__CRASH_WILD_WRITE;
         assert_case(number, rguard__database_is_due(rep), doubts);
-        assert_case(number, rguard__database_is_in_doubt(rep), doubts);
+        assert_case(number, rguard__durable_is_in_doubt(&rep->apply), doubts);
         assert_case(number, start(), keeps ? KEPT : REPLACED);
         assert_case(number, start_after(flags, 0), keeps && asks ? KEPT : REPLACED);
         const bool is_entrys = fault == RGUARD__CRASH_IN_ENTRY && check == RGUARD__CRASH_INTACT;
         assert_case(number, rguard__database_is_due(rep), keeps && asks && !is_entrys);
-        assert_case(number, rguard__database_is_in_doubt(rep), doubts);
+        assert_case(number, rguard__durable_is_in_doubt(&rep->apply), doubts);
     }
 }
 
@@ -407,7 +407,7 @@ static unsigned timeouts_to_rebuild(uint8_t kind, unsigned until, bool stays)
             assert_true(ends_process(rguard__database_tick));
             return n;
         }
-        assert_true(n < 1000 && rguard__database_is_in_doubt(rep));
+        assert_true(n < 1000 && rguard__durable_is_in_doubt(&rep->apply));
         fake_channel_drain(&s.net, 0);
         wait_timeouts(1);
     }
@@ -432,7 +432,7 @@ TEST_SHELL(a_database_in_doubt_is_rebuilt_in_its_turn_although_nobody_is_ready)
         assert_case(row - rows, timeouts_to_rebuild(row->kind, row->until, row->stays),
                     row->timeouts);
         assert_case(row - rows, start(), REPLACED);
-        assert_case(row - rows, rguard__database_is_in_doubt(rep), false);
+        assert_case(row - rows, rguard__durable_is_in_doubt(&rep->apply), false);
     }
 }
 
@@ -441,7 +441,7 @@ TEST_SHELL(a_later_fault_ends_no_doubt)
     begin(3);
     assert_int_equal(start_after(WILD, 0), KEPT);
     assert_int_equal(start_after(OUTSIDE, 0), KEPT);
-    assert_true(rguard__database_is_in_doubt(rep));
+    assert_true(rguard__durable_is_in_doubt(&rep->apply));
 }
 
 /* ---- other ends ------------------------------------------------------------------------------ */

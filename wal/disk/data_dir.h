@@ -131,6 +131,8 @@
 /* "kept-<step>" says that the engine's state on disk was kept after a fault outside the engine
  * (raftlog/replica/recovery/database.c). */
 #define RGUARD_MARKER_KEPT "kept"
+/* This step says that the fault may have been a wild write. */
+#define RGUARD_KEPT_IN_DOUBT 5
 /* A directory from 0.7 may have "room-<index>". It is never read, but must not be taken for a stranger's file. */
 #define RGUARD_MARKER_ROOM "room"
 /* "oversized-<index>" says that no snapshot has been stored since the one at this index found no space

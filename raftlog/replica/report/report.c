@@ -32,7 +32,7 @@ const char *rguard__state_word(const rguard_replica *rep)
     if (rguard__awaits_state(rep)) {
         return rguard__no_state_word(rep);
     }
-    if (rguard__database_is_in_doubt(rep)) {
+    if (rguard__durable_is_in_doubt(&rep->apply)) {
         return "in_doubt";
     }
     if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {

@@ -78,7 +78,7 @@ static bool can_save(const rguard_replica *rep, const struct rguard_state_reques
         return false;
     }
     /* A database in doubt is not saved, so its member has only its older snapshots. */
-    if (rguard__database_is_in_doubt(rep)) {
+    if (rguard__durable_is_in_doubt(&rep->apply)) {
         return false;
     }
     /* The pause after a snapshot that nobody has confirmed is over within the peer's turn. Others may be long. */
