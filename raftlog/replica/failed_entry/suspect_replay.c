@@ -147,6 +147,9 @@ static void judge_replay(rguard_replica *rep)
     const uint64_t entry = rguard__marker(&rep->node, RGUARD_MARKER_DOUBTED);
     if (s->outcome == RGUARD_REPLAY_IS_OPEN && has_failed(rep)) {
         return_to_saved_state(rep);
+    } else if (entry == 0) {
+        /* Another load has lifted the doubt, so this state is no second computation. */
+        rguard__suspect_replay_drop(rep);
     } else if (!may_rebuild(rep) || !rguard__has_applied(rep, rguard__suspect_saved_at(rep))) {
         return;
     } else if (s->compares_at != 0) {
