@@ -495,8 +495,13 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
     if (m.install_snapshot.term != 0 && !rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
-        /* This node has those entries already, and libraft tells the leader so. */
-        rguard__deliver(rep, &m);
+        /* This node has those entries already. libraft tells the leader so, even if they are only in memory. */
+        if (m.install_snapshot.last_index <=
+            MAX(rguard__stored(rep->raft), rguard__snapshot_index(rep->raft))) {
+            rguard__deliver(rep, &m);
+        } else {
+            rguard__rpc_discard(&m);
+        }
         return;
     }
     const bool is_taken =
