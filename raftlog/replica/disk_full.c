@@ -176,6 +176,10 @@ static bool may_rely_on(const rguard_replica *rep, uint64_t index)
     if (!rguard__may(&rep->node, RGUARD_MAY_STORE | RGUARD_MAY_BEGIN | RGUARD_MAY_SAVE)) {
         return false;
     }
+    /* A doubted snapshot may be wrong, and goes when the rebuild is over. */
+    if (rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_DOUBTED)) {
+        return false;
+    }
     /* A snapshot that is being stored or installed is about to become the newest. */
     if (rguard__stores_snapshot(rep->raft) || rguard__installing(rep->raft)) {
         return false;
@@ -214,12 +218,19 @@ static void verify_done(void *user)
 static void rely_on_verified(rguard_replica *rep)
 {
     const bool has_yielded = rep->storage.compaction.yielded;
-    if ((has_yielded || rep->full.now) && may_rely_on(rep, rep->full.verified)) {
-        rguard__snapshot_keep_least(&rep->storage, rep->full.verified);
-        rep->full.verified = 0;
-        if (has_yielded) {
-            rguard_wal_yield(rep->node.wal);
-        }
+    const uint64_t index = rep->full.verified;
+    if (!(has_yielded || rep->full.now) || !may_rely_on(rep, index)) {
+        return;
+    }
+    rep->full.verified = 0;
+    /* A rebuild has removed the file since it was verified. */
+    if (rguard__snapshot_in_log(&rep->storage) != index) {
+        rep->full.tried = 0;
+        return;
+    }
+    rguard__snapshot_keep_least(&rep->storage, index);
+    if (has_yielded) {
+        rguard_wal_yield(rep->node.wal);
     }
 }
 

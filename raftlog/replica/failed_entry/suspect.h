@@ -8,7 +8,8 @@
  *     the replay                     what follows
  *     gives the same digest          The suspicion is over, and any later snapshot will do.
  *     gives another                  It replays once more. If no two of the three digests agree, it halts.
- *     cannot reach the saved state   Nothing contradicts that state, so it is loaded, and counts as confirmed.
+ *     cannot reach the saved state   Unless an earlier replay has contradicted that state, it is loaded, and counts as
+ *                                    confirmed.
  *
  * For example, entry 17 blocks nodes 2 and 3, and node 1 has applied 40 entries. Node 1 saves its state at 40, loads
  * its snapshot at 10, and applies the entries up to 40 again. The digest is the same, so the others get its state.

@@ -67,20 +67,21 @@ static bool may_rebuild(const rguard_replica *rep)
            !rguard__stores_snapshot(rep->raft);
 }
 
-/* Records a replay for @entry, unless the pause after the last one still runs. The first is due at once. */
-static bool count_replay(rguard_replica *rep, uint64_t entry)
+/* Returns the next replay for @entry. Its count is 0 during the pause after the last one. The first is due at once. */
+static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64_t entry)
 {
     const enum rguard_delay delay = RGUARD_DELAY_REBUILD_TO_CONFIRM;
     const uint64_t waited_ms = rguard__now(&rep->node) - rep->suspect.since_ms;
-    return rguard__recomputation_record(
-        rep, rguard__recomputation_due(rep, entry, delay,
-                                       rguard__delay_ms(&rep->node, delay, 0) + waited_ms));
+    return rguard__recomputation_due(rep, entry, delay,
+                                     rguard__delay_ms(&rep->node, delay, 0) + waited_ms);
 }
 
 /* Gives up the state, to compute it anew from before @entry. Its digest is then compared at @index. */
 static void replay(rguard_replica *rep, uint64_t entry, uint64_t index)
 {
-    if (!rguard__mark_doubted(&rep->storage, entry)) {
+    /* The record comes last, since it ends a suspicion where there are no digests. */
+    if (!rguard__mark_doubted(&rep->storage, entry) ||
+        !rguard__recomputation_record(rep, next_replay(rep, entry))) {
         rguard__suspect_replay_drop(rep);
         return;
     }
@@ -104,10 +105,10 @@ void rguard__suspect_replay(rguard_replica *rep)
         rep->suspect.checked = entry;
         return;
     }
-    const struct rguard_digest_at first = first_result(rep, entry);
-    if (!count_replay(rep, entry)) {
+    if (next_replay(rep, entry).count == 0) {
         return;
     }
+    const struct rguard_digest_at first = first_result(rep, entry);
     rguard__suspect_replay_drop(rep);
     if (rguard__marker_make(node, RGUARD_MARKER_EXPECTED,
                             rguard__suspect_result(first.index, first.digest)) == 0 &&
@@ -127,7 +128,13 @@ static bool has_failed(const rguard_replica *rep)
                                          rep->blocked.index <= rguard__suspect_saved_at(rep));
 }
 
-/* A replica that awaits a state tries all its snapshots again by itself. A blocked one needs a new process. */
+/* Tells whether a replay has reached the saved state with another digest. */
+static bool is_contradicted(const rguard_replica *rep)
+{
+    return rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED) >> 32 != 0;
+}
+
+/* The next process loads the saved state, before any peer's older one could replace it. */
 static void return_to_saved_state(rguard_replica *rep)
 {
     const bool has_saved_state =
@@ -136,7 +143,7 @@ static void return_to_saved_state(rguard_replica *rep)
         rguard__withheld_clear(&rep->storage);
     }
     rguard__suspect_replay_drop(rep);
-    if (has_saved_state && !rguard__lacks_state(&rep->node)) {
+    if (has_saved_state) {
         rguard__node_end(&rep->node, RGUARD_END_REPLAY_FAILED);
     }
 }
@@ -145,17 +152,23 @@ static void judge_replay(rguard_replica *rep)
 {
     const struct rguard_suspect *s = &rep->suspect;
     const uint64_t entry = rguard__marker(&rep->node, RGUARD_MARKER_DOUBTED);
-    if (s->outcome == RGUARD_REPLAY_IS_OPEN && has_failed(rep)) {
+    const uint64_t saved = rguard__suspect_saved_at(rep);
+    /* A saved state that is contradicted stays withheld, and the replica goes on trying the entry. */
+    if (has_failed(rep) && !is_contradicted(rep)) {
         return_to_saved_state(rep);
     } else if (entry == 0) {
         /* Another load has lifted the doubt, so this state is no second computation. */
         rguard__suspect_replay_drop(rep);
-    } else if (!may_rebuild(rep) || !rguard__has_applied(rep, rguard__suspect_saved_at(rep))) {
+    } else if (!may_rebuild(rep) || rguard__lacks_state(&rep->node)) {
+        return;
+    } else if (rguard__is_rejected(&rep->apply, entry) || rguard__is_rejected(&rep->apply, saved)) {
+        /* The saved state has an entry that no replay may apply. */
+        rguard__suspect_accept_replay(rep);
+    } else if (!rguard__has_applied(rep, saved)) {
         return;
     } else if (s->compares_at != 0) {
         rguard__suspect_compare(rep);
-    } else if (s->outcome == RGUARD_REPLAY_IS_OPEN ||
-               rep->peers.agreement.shared_at >= rguard__suspect_saved_at(rep)) {
+    } else if (s->outcome == RGUARD_REPLAY_IS_OPEN || rep->peers.agreement.shared_at >= saved) {
         /* A restart has voided the comparison, or a peer has confirmed the second result. */
         rguard__suspect_accept_replay(rep);
     } else if (s->outcome == RGUARD_REPLAYS_DIFFER) {
@@ -163,8 +176,8 @@ static void judge_replay(rguard_replica *rep)
         rguard__hand_over(rep, RGUARD_HANDOVER_FAULT, 0);
         rguard__poison_replica(rep, "three computations of its state have given three digests",
                                "fix the engine");
-    } else if (count_replay(rep, entry)) {
-        replay(rep, entry, rguard__suspect_saved_at(rep));
+    } else if (next_replay(rep, entry).count != 0) {
+        replay(rep, entry, saved);
     }
 }
 
