@@ -9,11 +9,9 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("slow_voter_delays_election", "no_majority");
     rests_on("queries_wait_for_slow_member", "held_queries");
     rests_on("rot_in_open_view", "latent_damage");
-    rests_on("only_lost_member_has_applied", "maybe_applied");
     rests_on("each_voter_has_dead_link", "no_better_leader");
     rests_on("slow_preferred_returns", "slow_preferred");
     rests_on("no_space_to_repair", "no_space");
-    rests_on("holders_are_cut_apart", "no_peer");
     rests_on("no_space_without_grant", "no_space");
     rests_on("first_state_is_wiped", "empty_majority");
     rests_on("entry_hides_later_one", "maybe_applied");
@@ -35,30 +33,22 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("deadly_queries_without_notice", "unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
     rests_on("tie_keeps_needed_voter_out", "undecided");
-    rests_on("old_build_without_notice", "no_notice");
     rests_on("slow_member_has_wrong_address", "wrong_address");
-    rests_on("finding_uses_up_try", "maybe_applied");
     rests_on("slow_leader_is_replaced", "no_notice");
     rests_on("quarantine_fills_disk", "no_space");
     rests_on("majority_needs_one_of_two_slow", "slow_majority");
     rests_on("findings_hold_queries", "held_queries");
     rests_on("broken_member_is_still_heard", "unnoticed_cut");
-    rests_on("rejection_outdates_snapshot", "forced_rejection");
-    rests_on("own_snapshot_of_holder_crashes", "no_peer");
     rests_on("copy_hashes_rot_anew", "latent_damage");
     rests_on("slow_member_must_confirm", "slow_majority");
     rests_on("all_learn_of_misuse_alone", "unwarned");
-    rests_on("only_removed_member_has_log", "no_state_left");
     rests_on("mistyped_founder_is_damaged", "wrong_address");
     rests_on("known_members_have_left", "unknown_members");
     rests_on("mitigation_awaits_redial", "unwarned");
     rests_on("damaged_saves_let_log_fill_disk", "log_takes_space");
-    rests_on("late_candidate_loses", "late_candidate");
     rests_on("knows_only_replaced_machine", "unknown_members");
     rests_on("held_queries_outlast_recovery", "held_queries");
-    rests_on("reload_follows_failed_load", "reload_after_save");
     rests_on("both_followers_need_rotten_table", "damaged_source");
-    rests_on("two_leaders_send_damage", "damaged_source");
     rests_on("caller_resumes_while_cut_off", "unnoticed_cut");
     rests_on("old_build_is_needed", "no_majority");
     rests_on("old_build_on_disk_is_needed", "no_majority");
@@ -67,6 +57,31 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("unjudged_again", "unjudged_result");
     rests_on("foreign_directory_shows_nothing", "lost_write");
     rests_on("wrong_majority_confirms", "wrong_snapshot");
+}
+
+/* Requires the schedule @name to pass without the stated limit @excuse. */
+static void needs_no(const char *name, const char *excuse)
+{
+    char arguments[160];
+    (void)snprintf(arguments, sizeof arguments,
+                   "--schedule tests/sim/schedules/%s.sched --refuse %s --seeds 4", name, excuse);
+    expect(GREEN, "", arguments);
+}
+
+TEST(cases_close_to_a_limit_recover_by_themselves)
+{
+    skip_if_brief();
+    needs_no("only_lost_member_has_applied", "maybe_applied");
+    needs_no("holders_are_cut_apart", "no_peer");
+    needs_no("old_build_without_notice", "no_notice");
+    needs_no("finding_uses_up_try", "maybe_applied");
+    needs_no("rejection_outdates_snapshot", "forced_rejection");
+    needs_no("own_snapshot_of_holder_crashes", "no_peer");
+    needs_no("only_removed_member_has_log", "no_state_left");
+    needs_no("late_candidate_loses", "late_candidate");
+    needs_no("reload_follows_failed_load", "reload_after_save");
+    needs_no("two_leaders_send_damage", "damaged_source");
+    needs_no("confirmer_is_lost", "no_peer");
 }
 
 /* Requires the schedule @name to pass, with a process that ends for the cause with these @words. */
@@ -100,7 +115,6 @@ TEST(a_member_without_a_usable_state)
     seeds_pass("slow_member_holds_up", 4);
     seeds_pass("slow_member_is_elected", 16);
     found("nobody_confirms_fill", "last_source", LIVENESS);
-    expect(LIVENESS, "", "--schedule tests/sim/schedules/confirmer_is_lost.sched --refuse no_peer");
 }
 
 TEST(a_remedy_does_no_more_harm_than_its_fault)
