@@ -123,7 +123,7 @@ TEST(damaged_files_of_an_engine)
 TEST(a_snapshot_is_sent_once)
 {
     passes("fill_gives_way");
-    assert_non_null(strstr(sh_output, " 3 snapshots sent"));
+    assert_non_null(strstr(sh_output, " 2 snapshots sent"));
 }
 
 TEST(wrong_content)

@@ -2,7 +2,8 @@
 /* This file tells who is suspect, and keeps the record of a replay (suspect_replay.c). suspect.h has the rules.
  *
  * Blocked members restart at each try, and a replay is a restart too. So markers hold the entry, the index of the saved
- * state, and the results there. Their number has the first result in its low half, and any second one above.
+ * state, and the results there. Their number has the first result in its low half, and any second one above, which may
+ * be the same.
  *
  * Tests: tests/integration/test_donor.py, tests/unit/test_snapshot_trust.c and tests/sim/schedules/donor_*.sched. */
 #include "guard/support/hash.h"
@@ -147,6 +148,7 @@ void rguard__suspect_replay_drop(rguard_replica *rep)
 {
     rep->suspect.compares_at = rep->suspect.saved = 0;
     rep->suspect.outcome = RGUARD_REPLAY_IS_OPEN;
+    rep->suspect.wants_replay = (struct rguard_timeout){0};
     if (rguard__suspect_saved_at(rep) != 0 ||
         rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED) != 0) {
         rguard__doubt_clear(&rep->storage);
@@ -163,9 +165,13 @@ void rguard__suspect_resume(rguard_replica *rep)
     if (doubted == 0) {
         rguard__suspect_replay_drop(rep);
     }
+    const uint64_t results = rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED);
     /* A database that has outlived the last process with that entry is no second computation of it. */
     if (rep->apply.durable.kept < doubted && rguard__snapshot_index(rep->raft) < doubted) {
         rep->suspect.compares_at = rguard__suspect_saved_at(rep);
+    } else if (results != 0 && results >> 32 == (uint32_t)results) {
+        /* The last process has computed it, and found the saved digest. */
+        rep->suspect.checked = rguard__suspect_saved_at(rep);
     }
 }
 
@@ -181,14 +187,28 @@ void rguard__suspect_accept_replay(rguard_replica *rep)
     rguard__suspect_replay_drop(rep);
 }
 
+bool rguard__suspect_is_contradicted(const rguard_replica *rep)
+{
+    const uint64_t results = rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED);
+    return results >> 32 != 0 && results >> 32 != (uint32_t)results;
+}
+
 void rguard__suspect_compare(rguard_replica *rep)
 {
     struct rguard_suspect *s = &rep->suspect;
     const uint64_t index = s->compares_at;
     const uint64_t earlier = rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED);
     const uint32_t result = rguard__suspect_result(index, rep->apply.digests.present);
+    const bool has_differed = rguard__suspect_is_contradicted(rep);
     s->compares_at = 0;
     s->since_ms = rguard__now(&rep->node);
+    /* The record stays until the next tick. A later entry may end the process, whose successor must not begin anew. */
+    if (result == (uint32_t)earlier && !has_differed) {
+        s->checked = index;
+        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_EXPECTED,
+                                  (uint64_t)result << 32 | result);
+        return;
+    }
     if (result == (uint32_t)earlier || result == earlier >> 32 ||
         !rguard__compares_digests(&rep->peers) || RGUARD_TEST_OFF("replay_digest")) {
         s->checked = index;
@@ -199,7 +219,7 @@ void rguard__suspect_compare(rguard_replica *rep)
                 "the state at entry %" PRIu64
                 " has another digest than before it was computed anew: one of the two was wrong",
                 index);
-    s->outcome = earlier >> 32 == 0 ? RGUARD_REPLAY_DIFFERS : RGUARD_REPLAYS_DIFFER;
+    s->outcome = has_differed ? RGUARD_REPLAYS_DIFFER : RGUARD_REPLAY_DIFFERS;
     /* If the disk refuses this, the next replay has to repeat the first result. */
     (void)rguard__marker_make(&rep->node, RGUARD_MARKER_EXPECTED,
                               (uint64_t)result << 32 | (uint32_t)earlier);

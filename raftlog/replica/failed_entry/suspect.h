@@ -33,6 +33,8 @@ struct rguard_suspect
     /* The digest after this entry is compared with the earlier results; 0 unless a replay is to reach it. */
     uint64_t compares_at;
     enum { RGUARD_REPLAY_IS_OPEN, RGUARD_REPLAY_DIFFERS, RGUARD_REPLAYS_DIFFER } outcome;
+    /* While this runs, a replay waits for the end of a snapshot, and no other snapshot begins. */
+    struct rguard_timeout wants_replay;
     /* The pause before a further replay began at this time (ms). */
     uint64_t since_ms;
 };
@@ -76,6 +78,8 @@ void rguard__suspect_review(rguard_replica *rep);
 uint64_t rguard__suspect_saved_at(const rguard_replica *rep);
 /* Returns the number that stands for the @digest at @index. It is never 0. */
 uint32_t rguard__suspect_result(uint64_t index, uint64_t digest);
+/* Tells whether a replay has reached the saved state with another digest, and none with the same. */
+bool rguard__suspect_is_contradicted(const rguard_replica *rep);
 /* Compares the present digest with the earlier results, and sets the outcome. */
 void rguard__suspect_compare(rguard_replica *rep);
 /* Ends the replay, whose state now replaces the saved one. */

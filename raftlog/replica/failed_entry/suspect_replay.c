@@ -6,6 +6,9 @@
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
+/* A blocked member asks again within this many election timeouts, as a rule. */
+#define WANT_TIMEOUTS 10u
+
 /* ---- the replay begins ----------------------------------------------------------------------- */
 
 /* Tells whether this directory has a snapshot from before @entry that its log continues, or the whole log. */
@@ -97,6 +100,10 @@ void rguard__suspect_replay(rguard_replica *rep)
     struct rguard_node *node = &rep->node;
     const uint64_t entry = rguard__suspect_entry(rep);
     RGUARD_ASSERT(entry != 0 && !rguard__suspect_replays(rep));
+    if (rguard__stores_snapshot(rep->raft) && next_replay(rep, entry).count != 0) {
+        rguard__timeout_start(&rep->suspect.wants_replay, rguard__now(node),
+                              (uint64_t)WANT_TIMEOUTS * node->opt.election_ms);
+    }
     if (!may_rebuild(rep)) {
         return;
     }
@@ -128,12 +135,6 @@ static bool has_failed(const rguard_replica *rep)
                                          rep->blocked.index <= rguard__suspect_saved_at(rep));
 }
 
-/* Tells whether a replay has reached the saved state with another digest. */
-static bool is_contradicted(const rguard_replica *rep)
-{
-    return rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED) >> 32 != 0;
-}
-
 /* The next process loads the saved state, before any peer's older one could replace it. */
 static void return_to_saved_state(rguard_replica *rep)
 {
@@ -154,7 +155,7 @@ static void judge_replay(rguard_replica *rep)
     const uint64_t entry = rguard__marker(&rep->node, RGUARD_MARKER_DOUBTED);
     const uint64_t saved = rguard__suspect_saved_at(rep);
     /* A saved state that is contradicted stays withheld, and the replica goes on trying the entry. */
-    if (has_failed(rep) && !is_contradicted(rep)) {
+    if (has_failed(rep) && !rguard__suspect_is_contradicted(rep)) {
         return_to_saved_state(rep);
     } else if (entry == 0) {
         /* Another load has lifted the doubt, so this state is no second computation. */
