@@ -57,7 +57,7 @@ void rguard__round_forget(rguard_replica *rep)
     if (rep->state_fetch.round.failed != 0) {
         rep->transfers.pause = (struct rguard_timeout){0};
     }
-    rguard__fetch_goes_on(&rep->state_fetch, (struct rguard_fetch_round){}, 0);
+    rguard__fetch_goes_on(&rep->state_fetch, (struct rguard_fetch_round){0}, 0);
     drop_marker(rep, RGUARD_MARKER_REFUSED);
     drop_marker(rep, RGUARD_MARKER_UNSUPPORTED);
 }

@@ -83,8 +83,7 @@ static bool can_save(const rguard_replica *rep, const struct rguard_state_reques
     }
     /* The pause after a snapshot that nobody has confirmed is over within the peer's turn. Others may be long. */
     return !rguard__compaction_pauses(&rep->storage) ||
-           rep->storage.backoff.pause.until_ms <=
-               rguard__now(&rep->node) + rep->node.opt.election_ms;
+           rguard__backoff_left_ms(&rep->storage) <= rep->node.opt.election_ms;
 }
 
 static struct rguard_source_facts facts(rguard_replica *rep, const struct rguard_open_request *open)
