@@ -245,7 +245,7 @@ class Production(ClusterTest):
                 self.assertEqual([replies.readline(), replies.readline()], ["1\n", "3\n"])
             self.assertEqual((node.send("?"), node.end()), ("3", 0))
 
-    @unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "it waits for 30 s")
+    @unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "runs only with .ci/run --all")
     def test_one_sigterm_ends_a_node_that_hangs(self) -> None:
         node = Tally(self).start(PROGRAM="hangs", APPLY_TIMEOUT_MS="600000")
         self.enterContext(node.socket()).sendall(b"1\n")
