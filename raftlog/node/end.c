@@ -87,6 +87,7 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
                                     BY_POLICY, ONCE},
     [RGUARD_END_DISPUTED] = {"its state is disputed, and a blocked member needs it", BY_POLICY,
                              ONCE_AND_LATER},
+    [RGUARD_END_TIED] = {"its state is in a tie, and is built anew", BY_POLICY, ONCE},
     [RGUARD_END_UNCONFIRMED] = {"it has applied an entry that blocks two members, and checks that",
                                 BY_POLICY, ONCE_AND_LATER},
     [RGUARD_END_REPLAY_FAILED] =

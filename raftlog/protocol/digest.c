@@ -199,6 +199,7 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
     ps->probation.index = ps->agreement.index = 0;
     ps->agreement.disputer = ps->agreement.shared_at = ps->agreement.tie = 0;
     ps->agreement.undecidable = false;
+    ps->difference.asked = 0;
 }
 
 void rguard__shared_digest_forget(struct rguard_peers *ps)
@@ -209,14 +210,14 @@ void rguard__shared_digest_forget(struct rguard_peers *ps)
 /* ==== agreement =============================================================================== */
 
 /* An engine that has computed something wrong cannot know it. So at each tick, and every digest_every entries,
- * each replica asks the others for their digest at its last entry. Without new entries nothing is compared.
+ * each replica asks the others for their digest at its last entry. Without new entries it does so only in a tie.
  *
  * For example, at entry 2048 node 3 has digest B and hears A from nodes 1 and 2. Those two hear A
  * from each other and go on. Node 3 has diverged, and reloads its state.
  *
  *     a majority of the voters has its digest      it agrees
  *     a majority shares another digest             it has diverged
- *     neither, and some digest differs             there is a tie: it is logged, nothing changes
+ *     neither, and some digest differs             there is a tie (tie.h)
  *     neither, and some no longer remember         the next comparison decides
  *
  * A blocked replica is idle, and compares the last digest that counts. A replica on probation takes
@@ -228,7 +229,8 @@ void rguard__shared_digest_forget(struct rguard_peers *ps)
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
-static void report_tie(struct rguard_peers *ps);
+static void review_tie(struct rguard_peers *ps);
+static bool is_voter(const struct rguard_peers *ps);
 static bool is_forgotten(const struct rguard_peers *ps);
 static bool is_outvoted(const struct rguard_peers *ps);
 
@@ -258,6 +260,11 @@ static bool compares(const struct rguard_peers *ps)
     return asks(ps) || (ps->node->state.recovery == RGUARD_LADDER_PROBATION && has_diverged(ps));
 }
 
+static bool has_other_voter(const struct rguard_peers *ps)
+{
+    return voters(ps) > (is_voter(ps) ? 1u : 0u);
+}
+
 /* Tells whether the latest comparison began at least an election timeout ago. */
 static bool is_old(const struct rguard_peers *ps)
 {
@@ -273,6 +280,7 @@ static void open_comparison(struct rguard_peers *ps, struct rguard_digest_at own
     }
     a->index = own.index;
     a->digest = own.digest;
+    a->is_lost = false;
     forget_replies(ps, RGUARD_FOR_AGREEMENT);
     a->began_ms = rguard__now(ps->node);
     a->voters = voters(ps);
@@ -290,13 +298,13 @@ static void compare_at(struct rguard_peers *ps, uint64_t index)
     if (is_outvoted(ps)) {
         return;
     }
-    report_tie(ps);
-    RGUARD_TEST_ASSERT(index > a->last && asks(ps));
+    review_tie(ps);
+    RGUARD_TEST_ASSERT(asks(ps));
     a->last = index;
     a->index = 0;
     /* This replica has no digest at @index if it has installed a snapshot that skipped
      * the entry. */
-    if (d != NULL && voters(ps) > 1) {
+    if (d != NULL && has_other_voter(ps)) {
         open_comparison(ps, *d);
         rguard__digest_query_all(ps, index);
     }
@@ -325,8 +333,11 @@ void rguard__agreement_process(struct rguard_peers *ps)
 bool rguard__agreement_is_due(const struct rguard_peers *ps)
 {
     const uint64_t every = ps->digests->every;
-    return every != 0 && every != UINT_MAX && asks(ps) && newest(ps) > ps->agreement.last &&
-           rguard__may(ps->node, RGUARD_MAY_BEGIN) && voters(ps) > 1 &&
+    /* A peer may have rebuilt its state, or have reached the entry, since the last comparison. */
+    const bool repeats = rguard__is_unsettled(ps) && ps->agreement.index == 0;
+    const uint64_t compared = repeats ? 0 : ps->agreement.last;
+    return every != 0 && every != UINT_MAX && asks(ps) && newest(ps) > compared &&
+           rguard__may(ps->node, RGUARD_MAY_BEGIN) && has_other_voter(ps) &&
            !RGUARD_TEST_OFF("idle_digest");
 }
 
@@ -369,9 +380,7 @@ void rguard__agreement_ask(struct rguard_peers *ps)
     if (!compares(ps) || ps->agreement.index == 0 || !rguard__may(ps->node, RGUARD_MAY_BEGIN)) {
         return;
     }
-    if (is_old(ps)) {
-        report_tie(ps); /* The tie stands until the missing voters reply. */
-    }
+    review_tie(ps);
     query_and_retry(ps, ps->agreement.index);
 }
 
@@ -435,32 +444,25 @@ void rguard__agreement_dispute(struct rguard_peers *ps, struct rguard_digest_at 
     }
 }
 
-/* Logs a tie and emits it as an event, if the digests in the open comparison differ and none has a
- * majority. No further tie is reported until a comparison has had a majority again. */
-static void report_tie(struct rguard_peers *ps)
+static void review_tie(struct rguard_peers *ps)
 {
-    struct rguard_agreement *a = &ps->agreement;
-    char list[48 * (RGUARD_CHANNEL_MAX_PEERS + 1)];
-    struct rguard_text text = {list, sizeof list, 0};
-    if (a->index == 0 || a->tie != 0 || tally(ps).other == 0 ||
-        outcome(ps) == RGUARD_COMPARISON_AGREED || outcome(ps) == RGUARD_COMPARISON_OUTVOTED) {
-        return;
+    const enum rguard_comparison found = outcome(ps);
+    if (ps->agreement.index != 0 && found != RGUARD_COMPARISON_AGREED &&
+        found != RGUARD_COMPARISON_OUTVOTED) {
+        rguard__tie_review(ps);
     }
-    rguard__text_add(&text, "\"%" PRIu64 "\":\"%016" PRIx64 "\"", ps->node->opt.id, a->digest);
+}
+
+/* Notes that the open comparison has gone against this replica, which has not diverged before. */
+static void lose(struct rguard_peers *ps, uint64_t rival)
+{
+    uint64_t peer = 0;
     FOR_EACH_PEER (c, ps) {
-        const struct rguard_digest_reply *h = &c->replies[RGUARD_FOR_AGREEMENT];
-        if (h->known) {
-            rguard__text_add(&text, ",\"%" PRIu64 "\":\"%016" PRIx64 "\"", h->peer, h->digest);
-        }
+        const struct rguard_digest_reply *r = &c->replies[RGUARD_FOR_AGREEMENT];
+        peer = r->known && r->digest == rival ? c->peer : peer;
     }
-    a->tie = a->index;
-    a->ties++;
-    rguard__event(ps->node, "tie", "\"index\":%" PRIu64 ",\"digests\":{%s}", a->index, list);
-    rguard__say(ps->node, RGUARD_LOG_ERROR,
-                "a tie: no digest at index %" PRIu64
-                " has a majority: the replicas differ, or the "
-                "engine's digest depends on more than the content; by node: %s",
-                a->index, list);
+    ps->agreement.is_lost = true;
+    rguard__difference_seek(ps, peer, ps->agreement.index);
 }
 
 /* Ends a comparison in which a majority has another digest than this replica. */
@@ -478,21 +480,27 @@ static enum rguard_verdict diverged(struct rguard_peers *ps)
         conclude(ps);
         return RGUARD_VERDICT_NONE;
     }
+    if (!a->is_lost && !has_diverged(ps)) {
+        lose(ps, t.rival);
+    }
+    /* The rebuild loses the digests from which the first wrong entry can be told. */
+    if (rguard__difference_is_sought(ps)) {
+        return RGUARD_VERDICT_DEFERRED;
+    }
     /* A snapshot that is being stored may contain the error. The verdict waits until that write has
      * ended, because only then is it known which snapshots exist. */
     if (rguard__stores_snapshot(ps->raft) || RGUARD_TEST_OFF("agreement")) {
         return RGUARD_VERDICT_DEFERRED;
     }
-    a->tie = 0;
-    a->undecidable = false;
+    rguard__tie_decide(ps, UINT64_MAX);
     if (has_diverged(ps)) {
         conclude(ps);
         return RGUARD_VERDICT_STILL_DIVERGED;
     }
     rguard__say(ps->node, RGUARD_LOG_ERROR,
                 "diverged: digest %016" PRIx64 " at index %" PRIu64 ", a majority has %016" PRIx64
-                "; the first entry that differs is among %" PRIu64 " to %" PRIu64,
-                a->digest, a->index, t.rival, MIN(a->shared_at + 1, a->index), a->index);
+                "; the first entry that differs is %s",
+                a->digest, a->index, t.rival, rguard__difference_words(ps).text);
     RGUARD_TEST_ASSERT(a->index != 0);
     a->diverged++;
     divergence->index = a->index;
@@ -543,16 +551,17 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
         return RGUARD_VERDICT_NONE;
     }
     keep_reply(ps, RGUARD_FOR_AGREEMENT, heard);
+    rguard__tie_hear(ps, heard);
+    review_tie(ps);
     const enum rguard_comparison found = outcome(ps);
     if (found == RGUARD_COMPARISON_AGREED) {
-        a->tie = a->disputer = 0;
-        a->undecidable = false;
+        rguard__tie_decide(ps, a->index);
+        a->disputer = 0;
         a->agreed++;
         conclude(ps);
     } else if (found == RGUARD_COMPARISON_OUTVOTED) {
         return diverged(ps);
     } else if (found == RGUARD_COMPARISON_UNDECIDED) {
-        report_tie(ps);
         a->undecidable = a->undecidable || tally(ps).unknown == 0;
         conclude(ps);
     }

@@ -6,6 +6,7 @@
 
 #include "raftlog/node/node.h"
 #include "raftlog/protocol/tally.h"
+#include "raftlog/protocol/tie.h"
 
 struct rguard_peers;
 
@@ -39,8 +40,10 @@ struct rguard_agreement
     uint64_t digest;     /* This is the replica's own digest in the open comparison. */
     uint64_t began_ms;   /* The latest comparison began at this time. */
     uint64_t settled_ms; /* A tick has last found nothing to compare at this time. */
-    /* At this log index the replicas' digests differed and none had a majority (a tie). It is 0 if
-     * there was no tie, or a majority has been found since. */
+    /* True if a majority has another digest in the open comparison, and the verdict is deferred. */
+    bool is_lost;
+    /* The present state has been in a tie at this log index (tie.h). It is 0 if it has not, or if a
+     * majority has been found since. */
     uint64_t tie;
     /* True if every voter has given its digest and still none has a majority, so waiting cannot
      * break the tie. */
@@ -78,7 +81,7 @@ enum rguard_verdict {
     RGUARD_VERDICT_NONE,    /* The peers' digests call for no action yet. */
     RGUARD_VERDICT_CLEARED, /* A quorum has the same digest, so probation is over. */
     /* A peer's digest differs, but the verdict waits until the snapshot that is being written is
-     * complete. */
+     * complete, and the first entry that differs is found. */
     RGUARD_VERDICT_DEFERRED,
     /* After this replica's rollback, a peer has another digest at the same entry. */
     RGUARD_VERDICT_DIFFERS,
@@ -101,7 +104,12 @@ void rguard__digest_query_all(struct rguard_peers *ps, uint64_t index);
 bool rguard__has_disputer(const struct rguard_peers *ps);
 /* Returns true if this replica's state has such a disputer, or is in a tie. */
 bool rguard__state_is_disputed(const struct rguard_peers *ps);
-/* Abandons the open comparisons of digests, and forgets a tie. Call it when the state has been replaced. */
+/* Returns true if this replica is a party to a tie, or awaits the verdict of a comparison that it has lost. */
+static inline bool rguard__is_contested(const struct rguard_agreement *a, const struct rguard_tie *t)
+{
+    return t->index != 0 || (a->is_lost && a->index != 0);
+}
+/* Abandons the open comparisons of digests, and forgets a dispute. Call it when the state has been replaced. */
 void rguard__comparisons_abandon(struct rguard_peers *ps);
 /* Forgets up to where a peer has had the same digest, because the state has been computed anew. */
 void rguard__shared_digest_forget(struct rguard_peers *ps);
@@ -126,7 +134,7 @@ void rguard__agreement_ask(struct rguard_peers *ps);
  * replica to have diverged from the majority. */
 enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
                                                struct rguard_digest_reply heard);
-/* Returns the verdict that was deferred for a snapshot, once that is stored or given up. No further
+/* Returns the verdict that was deferred, once nothing holds it up any more. No further
  * reply may come, so call it in each loop step. */
 enum rguard_verdict rguard__agreement_resume(struct rguard_peers *ps);
 

@@ -41,7 +41,7 @@ static const struct row
     [REASON(DIVERGED)]      = {0,         STEPS_DOWN, "it has diverged"},
     [REASON(BLOCKED)]       = {0,         MAY_STAY, "an entry blocks it"},
     [REASON(NO_STATE)]      = {0,         STEPS_DOWN, "it has no state"},
-    [REASON(IN_DOUBT)]      = {0,         STEPS_DOWN, "its database is in doubt"},
+    [REASON(IN_DOUBT)]      = {0,         STEPS_DOWN, "its state is in doubt"},
     [REASON(DISK_FULL)]     = {0,         SENDS_BATCH | STEPS_DOWN, "its disk is full"},
     [REASON(DISK_STALL)]    = {0,         STEPS_DOWN, "its disk stalls"},
     [REASON(NETWORK_STALL)] = {0,         MAY_STAY, "no majority answers"},

@@ -17,7 +17,7 @@ enum rguard_handover_reason {
     RGUARD_HANDOVER_DIVERGED,   /* The state differs from that of the others. */
     RGUARD_HANDOVER_BLOCKED,    /* An entry blocks this leader, and not the successor. */
     RGUARD_HANDOVER_NO_STATE,   /* This leader has no state, and has passed its log on. */
-    RGUARD_HANDOVER_IN_DOUBT,   /* This leader's database is in doubt, and not the successor's. */
+    RGUARD_HANDOVER_IN_DOUBT,   /* This leader's state is in doubt, and not the successor's. */
     RGUARD_HANDOVER_DISK_FULL,  /* The disk is full, and a majority has space. */
     RGUARD_HANDOVER_DISK_STALL, /* The disk does not answer, and the others' do. */
     RGUARD_HANDOVER_NETWORK_STALL, /* No majority answers. */

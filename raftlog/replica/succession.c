@@ -138,7 +138,7 @@ static bool is_fit(const rguard_replica *rep)
         return false;
     }
     /* As the leader it would take no request. */
-    if (rguard__durable_is_in_doubt(&rep->apply)) {
+    if (rguard__state_is_in_doubt(rep)) {
         return false;
     }
     /* A snapshot that arrives is about to replace the state, and a slow one of its own to block the loop. */

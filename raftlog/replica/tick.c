@@ -106,6 +106,8 @@ static void tend_state(rguard_replica *rep)
     }
     rguard__stateless_tick(rep, rguard__receiver_source(rep));
     rguard__suspect_tick(rep);
+    rguard__tie_tick(rep);
+    rguard__give_way_in_doubt(rep);
     rguard__fetch_tick(rep, rguard__receiver_source(rep));
     rguard__links_verify(rep);
     rguard__database_tick(rep);

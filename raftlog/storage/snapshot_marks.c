@@ -10,6 +10,7 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
+#include <sys/param.h>
 #include <unistd.h>
 
 void rguard__marks_load(struct rguard_storage *st)
@@ -42,10 +43,42 @@ void rguard__doubt_clear(struct rguard_storage *st)
 
 void rguard__drop_passed_snapshots(struct rguard_storage *st, uint64_t loaded)
 {
-    if (rguard__marker(st->node, RGUARD_MARKER_REPLAY) == 0) {
-        rguard__snapshot_drop_after(st, loaded);
-        rguard__doubt_clear(st);
+    const struct rguard_node *node = st->node;
+    /* A suspect may have to return to its saved state. */
+    if (rguard__marker(node, RGUARD_MARKER_REPLAY) != 0) {
+        return;
     }
+    /* So may a party to a tie. */
+    if (rguard__marker(node, RGUARD_MARKER_TIED) != 0 &&
+        rguard__marker(node, RGUARD_MARKER_DOUBTED) != 0) {
+        return;
+    }
+    rguard__snapshot_drop_after(st, loaded);
+    rguard__doubt_clear(st);
+}
+
+uint64_t rguard__base_before(const struct rguard_storage *st, uint64_t entry)
+{
+    struct raft_snapshot *s = rguard__snapshot_below(st, entry);
+    const uint64_t base = s != NULL ? s->index : 0;
+    rguard__snapshot_free(s);
+    return base;
+}
+
+bool rguard__has_base(const struct rguard_storage *st, uint64_t entry)
+{
+    return rguard__log_begins(st->node) <= 1 || rguard__base_before(st, entry) != 0;
+}
+
+void rguard__drop_doubted_snapshots(struct rguard_storage *st, uint64_t in_use)
+{
+    const uint64_t doubted = rguard__marker(st->node, RGUARD_MARKER_DOUBTED);
+    /* After a restart libraft goes by the older snapshot. After a reload it goes by the saved one, which may be wrong. */
+    const uint64_t base = MIN(in_use, doubted != 0 ? rguard__base_before(st, doubted) : UINT64_MAX);
+    if (rguard__snapshot_in_log(st) > base) {
+        rguard__snapshot_drop_after(st, base);
+    }
+    rguard__doubt_clear(st);
 }
 
 uint64_t rguard__first_withheld(const struct rguard_storage *st)

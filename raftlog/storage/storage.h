@@ -368,8 +368,14 @@ void rguard__withheld_clear(struct rguard_storage *st);
 bool rguard__mark_doubted(struct rguard_storage *st, uint64_t index);
 /* Ends that doubt. */
 void rguard__doubt_clear(struct rguard_storage *st);
+/* Deletes the doubted snapshots, and any after the one @in_use, once a state that was computed anew has matched. */
+void rguard__drop_doubted_snapshots(struct rguard_storage *st, uint64_t in_use);
+/* Returns the index of the newest snapshot before @entry that the log continues, or 0. */
+uint64_t rguard__base_before(const struct rguard_storage *st, uint64_t entry);
+/* Tells whether there is such a snapshot, or the whole log. */
+bool rguard__has_base(const struct rguard_storage *st, uint64_t entry);
 /* Removes the snapshots that were passed over, now that the one at the index @loaded has loaded and matched.
- * A suspect keeps them until its replay is over. */
+ * A suspect keeps them until its replay is over, and a party to a tie until that is decided. */
 void rguard__drop_passed_snapshots(struct rguard_storage *st, uint64_t loaded);
 /* Records that the snapshot at @index loads with a wrong digest. */
 void rguard__mark_mismatched(struct rguard_storage *st, uint64_t index);
@@ -433,6 +439,13 @@ struct rguard_put
     uint64_t kept_snapshot;
     bool log_reset; /* True if the put has discarded the entries in the log. */
 };
+
+/* Has @p keep the snapshot at @base and the log after it for a replay, even on a short disk. */
+static inline void rguard__put_retains_base(struct rguard_put *p, uint64_t base)
+{
+    p->retained = p->retained != 0 && p->retained <= base ? p->retained : base + 1;
+    p->retains_if_tight = true;
+}
 
 /* This list says what a leader has heard from its followers, and sent them. */
 struct rguard_followers

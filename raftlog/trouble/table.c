@@ -359,8 +359,9 @@ static const struct rguard_trouble rows[] = {
      "the old result, restore the cluster instead. If it is a regression, go back to the "
      "majority's build. If both should compute the same, as on two architectures, its state may be "
      "corrupt: stop it, move {dir} aside, and start it empty." AFTER_A_BUG},
-    {"tie", LASTS, CRITICAL, "The members' states differ, and none has a majority.",
-     "Start the members that are down, so that one state gets a majority."},
+    {"tie", LASTS, CRITICAL, "The members' states differ, and none has a majority, so they serve nobody.",
+     "Start the members that are down, or empty ones in their place, so that one state gets a "
+     "majority. The others meanwhile rebuild their states once, which may end the tie too."},
     {"repairing", LASTS, WARNING,
      "The member's directory is corrupt, and it asks its peers for the missing parts.",
      "Wait, and start the members that are down. If none comes back, stop it, and see what is "

@@ -58,6 +58,7 @@ OWNERS = {
     "suspect": "replica/failed_entry/suspect",
     "shortage": "replica/shortage",
     "quorum_check": "replica/recovery/quorum_check",
+    "party": "replica/recovery/tie",
     "stateless": "replica/recovery/",
     "state_fetch": "replica/snapshot/fetch_state",
     "linked": "replica/snapshot/linked",

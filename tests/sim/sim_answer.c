@@ -25,6 +25,11 @@ static void check_read(struct world *w, struct op *op)
         world_fail(w, RUN_SAFETY, "op %llu read op %llu in key %u at entry %llu, it holds op %llu",
                    UINT(op->id), UINT(op->value), op->key, UINT(op->index), UINT(expected));
     }
+    /* The voter may lag, which costs one election timeout more. */
+    if (op->node->contradicted_for > 2 * w->election) {
+        world_fail(w, RUN_SAFETY, "node %u answers, although a voter has long had another digest",
+                   (unsigned)op->node->id);
+    }
     if (op->index < op->floor) {
         world_fail(w, RUN_SAFETY,
                    "op %llu read the state at entry %llu, %llu was acknowledged before",

@@ -207,6 +207,11 @@ static bool has_bugs_and_errors(const struct node *n)
     return has_bugs(n) && n->w->errs;
 }
 
+static bool has_met_error(const struct node *n)
+{
+    return n->w->errs;
+}
+
 static bool knows_rejection(const struct node *n)
 {
     const struct bugs *all = &n->w->bugs;
@@ -227,7 +232,7 @@ static bool cannot_truncate(const struct node *n)
 
 /* ---- how many faults there have been --------------------------------------------------------- */
 
-#define MAX_ROWS 64u
+#define MAX_ROWS 72u
 /* A pause between two ends doubles up to this many election timeouts. */
 #define LONGEST_PAUSE 64u
 /* From its sixth try on, a blocked entry waits for at least this many election timeouts, also on a fast clock. */
@@ -431,9 +436,11 @@ static const struct row
     {RGUARD_END_CONTAINS_REJECTED, knows_rejection, rebuild_faults},
     {RGUARD_END_RESULT_GIVEN_UP, has_bugs, rebuild_faults},
     {RGUARD_END_DISPUTED, has_bugs_and_errors, rebuild_faults},
+    {RGUARD_END_TIED, has_met_error, state_faults},
     {RGUARD_END_UNCONFIRMED, has_bugs, rebuild_faults},
     {RGUARD_END_UNCONFIRMED, has_two_findings, findings},
     {RGUARD_END_REPLAY_FAILED, has_bugs, rebuild_faults},
+    {RGUARD_END_REPLAY_FAILED, has_met_error, state_faults},
     {RGUARD_END_RESYNC, needs_resync, resync_faults},
     {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults},
     {RGUARD_END_RESYNC, lacks_space_for_state, wrong_loads},

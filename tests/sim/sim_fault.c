@@ -618,6 +618,7 @@ static void end_node_faults(struct node *n)
         restart_on_build(n, 0, 10 * MS);
     }
     n->failpoint = NULL;
+    n->has_always_erred |= n->always_errs;
     n->always_errs = false;
     world_resume(n);
     n->boot_failures = 0;
@@ -628,7 +629,7 @@ static void end_node_faults(struct node *n)
     }
 }
 
-void world_restart_poisoned(struct world *w)
+void world_restart_fixed(struct world *w)
 {
     /* A node that has halted for a lost commit would only halt again. */
     for (unsigned i = 0; i < w->n && !w->has_forked; i++) {
@@ -636,6 +637,10 @@ void world_restart_poisoned(struct world *w)
         if (node_up(n) && n->raft != NULL && strcmp(guarded_state(n), "poisoned") == 0 &&
             excused(w, EXCUSE_POISONED)) {
             node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
+        } else if (n->has_always_erred && n->wrong_since != 0 && guarded_has_rebuilt_in_tie(n) &&
+                   excused(w, EXCUSE_UNDECIDED)) {
+            node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
+            n->has_always_erred = false;
         }
     }
 }
@@ -653,7 +658,7 @@ void world_end_faults(struct world *w)
     for (unsigned i = 0; i < w->n; i++) {
         end_node_faults(&w->nodes[i]);
     }
-    world_restart_poisoned(w);
+    world_restart_fixed(w);
     bug_end_faults(w);
     lasting_enforce(w);
     net_reset_stalled(w);

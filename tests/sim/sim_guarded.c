@@ -674,6 +674,23 @@ const char *guarded_state(const struct node *n)
     return rep != NULL ? rguard_ladder_state_name(rep->node.state.recovery) : "?";
 }
 
+bool guarded_compares(const struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    return rguard__compares_digests(&rep->peers) && rguard__is_trusted(&rep->node) &&
+           rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_SERVE | RGUARD_MAY_READ);
+}
+
+bool guarded_has_rebuilt_in_tie(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && replica_of(n)->party.step == RGUARD_TIE_HAS_REBUILT;
+}
+
+bool guarded_owes_rebuild_in_tie(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && replica_of(n)->party.step >= RGUARD_TIE_SAVES;
+}
+
 void guarded_append_staged(struct node *n)
 {
     (void)rguard__staged_append(&replica_of(n)->libraft);

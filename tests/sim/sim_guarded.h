@@ -105,6 +105,12 @@ uint64_t guarded_handovers(const struct node *n);
 
 /* Returns the recovery state as one word, such as "serving" or "contained". */
 const char *guarded_state(const struct node *n);
+/* Tells whether the replica has a state, compares its digests, and answers the digest queries of others. */
+bool guarded_compares(const struct node *n);
+/* Tells whether it is in a tie, and has rebuilt its state for that. */
+bool guarded_has_rebuilt_in_tie(const struct node *n);
+/* Tells whether it is in a tie, and nothing but its own saving and its turn keeps it from a rebuild. */
+bool guarded_owes_rebuild_in_tie(const struct node *n);
 
 /* Returns the last entry that the engine has been given. */
 uint64_t guarded_applied(const struct node *n);

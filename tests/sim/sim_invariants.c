@@ -379,13 +379,15 @@ static void check_other_build(struct node *n)
     }
 }
 
-/* A node that has a majority's other digest may serve on only while it finishes a snapshot. */
+/* A node that has a majority's other digest answers nobody. It may put off its rebuild only while it finishes a snapshot,
+ * or seeks the first entry that differs. */
 static void check_verdict(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     const struct rguard_agreement *a = &rep->peers.agreement;
     struct rguard_digest_replies all = {.n = 0};
-    if (a->index == 0 || n->on_probation || rguard__stores_snapshot(n->raft) ||
+    const bool may_wait = rguard__stores_snapshot(n->raft) || rep->peers.difference.asked != 0;
+    if (a->index == 0 || n->on_probation || (may_wait && rguard__state_answers_nobody(rep)) ||
         !rguard__may(&rep->node, RGUARD_MAY_BEGIN) || RGUARD_TEST_OFF("agreement")) {
         return;
     }

@@ -20,6 +20,7 @@
 #include "sim.h"
 
 #include "guard/support/testing.h"
+#include "raftlog/libraft/libraft.h"
 
 #include <limits.h>
 #include <raftguard/crc32c.h>
@@ -345,9 +346,28 @@ static bool majority_can_show_error(const struct node *n, bool at_once)
     return able > voters / 2;
 }
 
+static bool can_compare(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && !is_held_up(n) && n->paused_until <= n->w->now &&
+           guarded_compares(n);
+}
+
+/* Tells whether a voter with the right state can show @n that its own is wrong. */
+static bool is_contradicted(const struct node *n)
+{
+    bool is = false;
+    FOR_EACH_NODE (x, n->w) {
+        is = is || (x->wrong_since == 0 && x->diverged_at == 0 && can_compare(x) &&
+                    rguard__conf_votes(&n->raft->configuration, x->id) && can_show_error(x, n));
+    }
+    return is;
+}
+
 void oracle_time_passes(struct world *w, vtime span)
 {
     for (struct node *n = w->nodes; w->errs && n < w->nodes + w->n; n++) {
+        const bool counts = n->wrong_since != 0 && can_compare(n) && is_contradicted(n);
+        n->contradicted_for = counts ? n->contradicted_for + span : 0;
         if (n->wrong_since != 0 && n->wrong_from != 0 && n->raft != NULL &&
             (is_held_up(n) || !decidable(n) || !majority_can_show_error(n, true))) {
             n->wrong_from += span;

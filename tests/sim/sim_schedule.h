@@ -279,7 +279,8 @@ void watchdog_apply(struct node *n, uint64_t index);
 void watchdog_busy(struct node *n, uint64_t ms);
 /* Carries out one step of the schedule. */
 void step_do(struct world *w, const struct step *s);
-void world_restart_poisoned(struct world *w); /* Restarts every replica that is poisoned. */
+/* Restarts every replica that is poisoned, or whose engine has erred again in its rebuild for a tie. */
+void world_restart_fixed(struct world *w);
 void world_end_faults(struct world *w); /* Ends all faults, and starts every node that may run. */
 
 #endif

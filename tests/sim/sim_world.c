@@ -340,7 +340,7 @@ static void run_liveness_phase(struct world *w)
     world_end_faults(w);
     while (!w->over && w->now < limit) {
         world_run_until(w, w->now + LOOK);
-        world_restart_poisoned(w); /* An earlier fault may have been detected only now. */
+        world_restart_fixed(w); /* An earlier fault may have been detected only now. */
         if (w->last_ok != NULL && not_converged(w) == NULL) {
             w->count.liveness_ms = (w->now - began) / MS;
             world_await_answers(w, w->now + LIVENESS);

@@ -96,6 +96,10 @@
 /* "outvoted-<index>" says that this replica's state has diverged from the majority's, so it may
  * vote but not lead (probation). */
 #define RGUARD_MARKER_OUTVOTED "outvoted"
+/* "tied-<index>" says that the digests at this index differ and none has a majority, and "rebuilt-<build>" that this
+ * replica has rebuilt its state for that (raftlog/replica/recovery/tie.c). */
+#define RGUARD_MARKER_TIED    "tied"
+#define RGUARD_MARKER_REBUILT "rebuilt"
 /* "withheld-<index>" says that no peer has confirmed the state in the snapshot at this index, so
  * that snapshot is sent to nobody. */
 #define RGUARD_MARKER_WITHHELD "withheld"
@@ -151,7 +155,7 @@
 #define RGUARD_MARKER_REPLACED "replaced"
 #define RGUARD_MARKER_RESUMED  "resumed"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 27u
+#define RGUARD_MARKERS 29u
 
 /* ---- temporary files ---- */
 

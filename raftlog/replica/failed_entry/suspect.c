@@ -100,15 +100,6 @@ void rguard__suspect_end(rguard_replica *rep)
 
 /* ---- before the replay ----------------------------------------------------------------------- */
 
-/* Returns the index of the newest snapshot before @entry that the log continues, or 0. */
-static uint64_t base_before(const rguard_replica *rep, uint64_t entry)
-{
-    struct raft_snapshot *s = rguard__snapshot_below(&rep->storage, entry);
-    const uint64_t base = s != NULL ? s->index : 0;
-    rguard__snapshot_free(s);
-    return base;
-}
-
 /* Without digests the first snapshot with the entry is the saved state. */
 static bool is_saved_state(const rguard_replica *rep, uint64_t entry, uint64_t index)
 {
@@ -122,9 +113,7 @@ void rguard__suspect_retain(const rguard_replica *rep, struct rguard_put *put)
     if (entry == 0 || put->installs || !is_saved_state(rep, entry, put->snapshot->index)) {
         return;
     }
-    const uint64_t base = base_before(rep, entry);
-    put->retained = put->retained != 0 && put->retained <= base ? put->retained : base + 1;
-    put->retains_if_tight = true;
+    rguard__put_retains_base(put, rguard__base_before(&rep->storage, entry));
 }
 
 uint32_t rguard__suspect_result(uint64_t index, uint64_t digest)
@@ -177,13 +166,7 @@ void rguard__suspect_resume(rguard_replica *rep)
 
 void rguard__suspect_accept_replay(rguard_replica *rep)
 {
-    const uint64_t doubted = rguard__marker(&rep->node, RGUARD_MARKER_DOUBTED);
-    /* After a restart libraft goes by the older snapshot. After a reload it goes by the saved one, which may be wrong. */
-    const uint64_t base = MIN(rguard__snapshot_index(rep->raft),
-                              doubted != 0 ? base_before(rep, doubted) : UINT64_MAX);
-    if (rguard__snapshot_in_log(&rep->storage) > base) {
-        rguard__snapshot_drop_after(&rep->storage, base);
-    }
+    rguard__drop_doubted_snapshots(&rep->storage, rguard__snapshot_index(rep->raft));
     rguard__suspect_replay_drop(rep);
 }
 

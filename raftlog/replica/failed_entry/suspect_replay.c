@@ -11,15 +11,6 @@
 
 /* ---- the replay begins ----------------------------------------------------------------------- */
 
-/* Tells whether this directory has a snapshot from before @entry that its log continues, or the whole log. */
-static bool has_base(const rguard_replica *rep, uint64_t entry)
-{
-    struct raft_snapshot *s = rguard__snapshot_below(&rep->storage, entry);
-    const bool has = s != NULL || rguard__log_begins(&rep->node) <= 1;
-    rguard__snapshot_free(s);
-    return has;
-}
-
 static bool has_saved(const rguard_replica *rep, uint64_t entry)
 {
     const uint64_t newest = rguard__snapshot_index(rep->raft);
@@ -108,7 +99,7 @@ void rguard__suspect_replay(rguard_replica *rep)
         return;
     }
     /* No replay can pass the entry, so none can contradict the state. */
-    if (!has_base(rep, entry)) {
+    if (!rguard__has_base(&rep->storage, entry)) {
         rep->suspect.checked = entry;
         return;
     }

@@ -33,6 +33,7 @@ void rguard__divergence_load(rguard_replica *rep)
     rep->node.divergence.recorded_index = rguard__marker(&rep->node, RGUARD_MARKER_OUTVOTED);
     rep->apply.digests.diverged_at = rep->node.divergence.recorded_index;
     rguard__other_build_load(&rep->node);
+    rguard__tie_load(rep);
     pin_digest(rep, rguard__last_recomputation(rep));
     rguard__bad_snapshot_load(rep);
 }
@@ -87,6 +88,7 @@ void rguard__divergence_found(rguard_replica *rep)
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "cannot note that yet: %s", rguard_strerror(rv));
     }
+    rguard__tie_lost(rep);
     struct rguard_digests *d = &rep->apply.digests;
     /* The comparison that has just ended has the first result. Later ones come from the rebuilds. */
     if (d->diverged_at != rep->node.divergence.index) {

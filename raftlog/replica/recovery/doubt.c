@@ -18,7 +18,6 @@
 /* A search that has found no base is repeated after this many election timeouts, since a read may fail for a while. */
 #define SEARCH_TIMEOUTS 30u
 
-static void give_way(rguard_replica *rep);
 static bool is_at_rest(const rguard_replica *rep);
 static void seek_base(rguard_replica *rep, uint64_t below);
 
@@ -26,9 +25,6 @@ bool rguard__doubt_tick(rguard_replica *rep)
 {
     struct rguard_doubt *d = &rep->recovery.doubt;
     const uint64_t now = rguard__now(&rep->node);
-    const bool had_turn = d->has_turn;
-    d->has_turn = false;
-    give_way(rep);
     if (d->base == RGUARD_BASE_UNKNOWN ||
         (d->base == RGUARD_BASE_MISSING && !rguard__timeout_runs(&d->pause, now))) {
         seek_base(rep, rguard__snap_limit(&rep->storage.snaps, RGUARD_USE_LOAD));
@@ -36,33 +32,54 @@ bool rguard__doubt_tick(rguard_replica *rep)
     const bool has_source = d->base == RGUARD_BASE_FOUND ||
                             (d->base == RGUARD_BASE_MISSING && rguard__some_peer_is_ready(rep));
     if (!has_source || !is_at_rest(rep)) {
-        d->waits_since_ms = 0;
+        d->turn = (struct rguard_turn_wait){};
         return false;
     }
-    d->waits_since_ms = d->waits_since_ms != 0 ? d->waits_since_ms : now;
-    /* A rebuild may end the process, so the peers are told of it one tick earlier. */
-    if (!had_turn && rguard__has_turn_to_rebuild(rep, now - d->waits_since_ms)) {
-        d->has_turn = true;
-        rguard__rebuild_announce(rep);
-    }
-    return had_turn;
+    return rguard__await_turn(rep, &d->turn, true, true);
 }
 
 const char *rguard__doubt_awaits(const rguard_replica *rep)
 {
     const struct rguard_doubt *d = &rep->recovery.doubt;
-    if (d->base == RGUARD_BASE_MISSING && d->waits_since_ms == 0) {
+    if (d->base == RGUARD_BASE_MISSING && d->turn.since_ms == 0) {
         return "a member that is ready, since no intact snapshot of its own fits its log";
     }
     if (!is_at_rest(rep)) {
         return "the end of its recovery from the fault";
     }
-    return d->waits_since_ms != 0 ? "its turn" : "the check of its snapshot";
+    return d->turn.since_ms != 0 ? "its turn" : "the check of its snapshot";
+}
+
+bool rguard__state_is_in_doubt(const rguard_replica *rep)
+{
+    return rguard__is_contested(&rep->peers.agreement, &rep->peers.tie) ||
+           rguard__durable_is_in_doubt(&rep->apply);
+}
+
+bool rguard__state_answers_nobody(const rguard_replica *rep)
+{
+    const struct rguard_divergence *d = &rep->node.divergence;
+    /* No rebuild cures the result of a regression, so it would show for as long as this build runs. */
+    if (d->other_build != 0) {
+        return true;
+    }
+    /* A peer has contradicted the rebuilt state too. */
+    if (d->index != 0 && rep->peers.probation.told) {
+        return true;
+    }
+    return rguard__state_is_in_doubt(rep);
 }
 
 /* A leader in doubt takes no request. It stays while no follower could serve, because it can reject an entry. */
-static void give_way(rguard_replica *rep)
+void rguard__give_way_in_doubt(rguard_replica *rep)
 {
+    if (!rguard__state_is_in_doubt(rep) || !rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
+        return;
+    }
+    /* The successor may be a party to the same tie, and has yet to say so. */
+    if (rep->peers.tie.index != 0 && rguard__now(&rep->node) - rep->peers.tie.began_ms < rep->node.opt.election_ms / 2) {
+        return;
+    }
     const uint64_t next = rguard__ready_successor(&rep->peers);
     if (next == 0 || !rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         return;

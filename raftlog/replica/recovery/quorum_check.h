@@ -16,10 +16,16 @@ struct rguard_quorum_check
     bool is_ready, has_served;
     /* True once this process has answered a command or a query, even if it has never caught up with its leader. */
     bool has_answered;
-    /* The voter @ahead has said at this time (ms) that it rebuilds its database before this replica. Its turn
+    /* The voter @ahead has said at this time (ms) that it rebuilds its state before this replica. Its turn
      * lasts while @turn runs. */
     uint64_t ahead, ahead_ms;
     struct rguard_timeout turn;
+};
+
+struct rguard_turn_wait
+{
+    uint64_t since_ms; /* The wait has begun at this time; 0 if there is none. */
+    bool has_turn;     /* True if the peers were told at the last tick that the rebuild begins. */
 };
 
 /* Returns the place of this replica, if the configuration has these @members. */
@@ -43,9 +49,10 @@ bool rguard__is_spared_since(rguard_replica *rep, uint64_t *round);
 bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t *round);
 /* Asks the other voters, and returns true if one of them has lately said that it is ready. Call it at every tick. */
 bool rguard__some_peer_is_ready(rguard_replica *rep);
-/* Tells the other voters that this replica waits to rebuild a database in doubt, as it has for @waited_ms. Returns
- * true if it is its turn. Call it at every tick. */
-bool rguard__has_turn_to_rebuild(rguard_replica *rep, uint64_t waited_ms);
+/* Tells the other voters that this replica waits for its turn to rebuild a state in doubt. Returns true if the rebuild
+ * is to begin now, which needs @is_ready. With @hurries it may be spared the wait for those that come first.
+ * Call it at every tick, and zero @w when the wait is given up. */
+bool rguard__await_turn(rguard_replica *rep, struct rguard_turn_wait *w, bool is_ready, bool hurries);
 /* Tells them that this replica takes its turn. Call it at every tick until the new state is loaded. */
 void rguard__rebuild_announce(rguard_replica *rep);
 /* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no request. */

@@ -32,7 +32,7 @@ const char *rguard__state_word(const rguard_replica *rep)
     if (rguard__awaits_state(rep)) {
         return rguard__no_state_word(rep);
     }
-    if (rguard__durable_is_in_doubt(&rep->apply)) {
+    if (rguard__state_is_in_doubt(rep)) {
         return "in_doubt";
     }
     if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
@@ -252,7 +252,7 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .asks_peers = rguard__awaits_state(rep),
         .stores_no_more = rep->catch_up.full_at != 0,
         .behind_ms = rguard__behind_ms(rep),
-        .tie_index = rep->peers.agreement.tie,
+        .tie_index = rep->peers.tie.index,
         .records_fetched = rep->repair.fetch.fetched};
     (void)rguard_replica_info(rep, &out->info);
     if (out->repairing || rguard__repairs_itself(node)) {

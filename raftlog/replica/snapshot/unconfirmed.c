@@ -9,6 +9,7 @@
  *     as a rule                            it is given up, and the log stays
  *     the peers have forgotten its entry   another is taken at an entry that they remember for longer
  *     the log may not grow any more        it is stored, but withheld from followers
+ *     a party to a tie is to rebuild       it is stored, but withheld, even if a peer confirms it
  *     a member will take it unconfirmed    it counts as confirmed, unless this replica is contradicted or
  *                                          suspect (failed_entry/suspect.h) */
 #include "guard/support/testing.h"
@@ -95,9 +96,25 @@ static void plan_another(rguard_replica *rep, bool is_interim)
     }
 }
 
+static enum rguard_snapshot_decision withhold(rguard_replica *rep, const char *purpose)
+{
+    const uint64_t index = rep->peers.confirmation.own.index;
+    /* Without the mark, the next process would take the snapshot for confirmed. */
+    if (!rguard__mark_withheld(&rep->storage, index)) {
+        return RGUARD_SNAPSHOT_DISCARD;
+    }
+    rep->unconfirmed.agreed = rep->peers.agreement.agreed;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "the snapshot at %" PRIu64 " is stored %s, and sent to nobody", index, purpose);
+    return RGUARD_SNAPSHOT_WITHHOLD;
+}
+
 enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep, bool is_interim)
 {
     const struct rguard_confirmation *v = &rep->peers.confirmation;
+    if (rep->party.step == RGUARD_TIE_SAVES) {
+        return withhold(rep, "to outlast a rebuild");
+    }
     if (is_confirmed(rep)) {
         return RGUARD_SNAPSHOT_TRUST;
     }
@@ -115,16 +132,15 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep, bool 
                 "no peer confirms the snapshot at %" PRIu64 ": %s", v->own.index,
                 v->replies.other > 0 ? "a peer has another digest" : "no peer has the entry");
     plan_another(rep, is_interim);
-    if (!is_stored || !rguard__mark_withheld(&rep->storage, v->own.index)) {
+    if (!is_stored) {
         return RGUARD_SNAPSHOT_DISCARD;
     }
-    rep->unconfirmed.agreed = rep->peers.agreement.agreed;
-    if (is_last) {
+    const enum rguard_snapshot_decision decision =
+        withhold(rep, is_last ? "to outlast a replay" : "for the log's sake");
+    if (is_last && decision == RGUARD_SNAPSHOT_WITHHOLD) {
         rguard__suspect_saves(&rep->suspect, v->own.index);
     }
-    rguard__say(&rep->node, RGUARD_LOG_ERROR, "it is stored %s, and sent to nobody",
-                is_last ? "to outlast a replay" : "for the log's sake");
-    return RGUARD_SNAPSHOT_WITHHOLD;
+    return decision;
 }
 
 void rguard__dispute_pause_review(rguard_replica *rep)
@@ -134,8 +150,9 @@ void rguard__dispute_pause_review(rguard_replica *rep)
     }
     const bool is_disputed =
         rguard__state_is_disputed(&rep->peers) || rep->node.divergence.index != 0;
-    /* The next snapshot would be stored: either as confirmed, or for the log's sake. */
-    if (!is_disputed || rguard__compaction_overdue(&rep->storage)) {
+    /* The next snapshot would be stored: either as confirmed, for the log's sake, or for a rebuild. */
+    if (!is_disputed || rguard__compaction_overdue(&rep->storage) ||
+        rep->party.step == RGUARD_TIE_SAVES) {
         rguard__compaction_retry_soon(&rep->storage);
     }
 }

@@ -24,10 +24,6 @@
     "this machine. Its log may tell more."
 #define FIX_LOAD_FIRST \
     "First fix how the engine loads a snapshot, as the other troubles say. Keep every directory."
-#define FIX_TIE                                                                                   \
-    "Fix the engine: its apply() is not deterministic, or its digest() depends on more than the " \
-    "content. Restart each member with the fix. If the engine keeps a database, move that aside " \
-    "first, and keep it. "
 
 /* A remedy may depend on one of these circumstances. */
 enum circumstance {
@@ -51,8 +47,8 @@ enum circumstance {
     /* A majority of the voters has a process, although some of those do not answer. */
     MOST_RUN,
     HAS_CLUSTER,
-    /* All members answer, and a restart would not give a majority of them the same state. */
-    TIE_IS_STORED
+    /* All members answer, and one has yet to rebuild its state for a tie. */
+    TIE_MAY_HEAL
 };
 
 /* The first of these remedies whose circumstance holds takes the place of that in trouble/table.c. */
@@ -102,17 +98,18 @@ static const struct
     {"no_state", ALL_ANSWER,
      "It gets a member's snapshot by itself, if a second member can confirm one. If this lasts, "
      "add a member or make a new cluster. Check the device that holds {dir}."},
-    {"tie", TIE_IS_STORED,
-     FIX_TIE "The snapshots may have the different states by now. Only if the tie comes back, "
-             "decide whose state is right, and stop all nodes. Make a new cluster of that member, "
-             "which gives up the other states, so keep their directories:\n"
-             "  rguard-recover DIR --new-cluster --accept-data-loss\n"
-             "Start it, and have it take a snapshot with rguard-member, so that it sends its state "
-             "and not its log. Start the others on new directories, with --address and --join in "
-             "place of --peers, and ask again."},
+    {"tie", TIE_MAY_HEAL,
+     "Wait: each member saves its state, and rebuilds it once. If this lasts, mend the other "
+     "troubles."},
     {"tie", ALL_ANSWER,
-     FIX_TIE "Each then computes its state anew. Do that soon, before the growing log forces them "
-             "to store the different states."},
+     "Fix the engine: its apply() is not deterministic, or its digest() depends on more than the "
+     "content. Restart each member with the fix. To go on without one, or if the tie stays, decide "
+     "whose state is right, and stop all nodes. Make a new cluster of that member, which gives up "
+     "the other states, so keep their directories:\n"
+     "  rguard-recover DIR --new-cluster --accept-data-loss\n"
+     "Start it, and have it take a snapshot with rguard-member, so that it sends its state "
+     "and not its log. Start the others on new directories, with --address and --join in "
+     "place of --peers, and ask again."},
     {"undecided", ALL_ANSWER, "Wait. If it lasts, mend the troubles of the other members."},
     {"probation", ALL_ANSWER, "Wait. If it lasts, mend the troubles of the other members."},
     {"repairing", ALL_ANSWER,
@@ -218,13 +215,15 @@ static bool holds(enum circumstance when, const struct st_diagnosis *d, const st
 {
     const bool load_fails =
         reporting(d, "load_fails") + reporting(d, "wrong_load") + reporting(d, "old_engine") > 0;
+    /* A member that can give no digest has ended the round of rebuilds. */
+    const bool lacks_digest = load_fails || reporting(d, "no_state") > 0;
     const bool is_held = f->member != NULL && f->member->is_held;
-    unsigned held = 0, ending = 0, running = 0, confirmed = 0;
+    unsigned held = 0, ending = 0, running = 0, rebuilding = 0;
     for (const struct st_member *m = d->members; m < d->members + d->n_members; m++) {
         ending += m->keeps_ending;
         held += m->votes && m->is_held;
         running += m->votes && strcmp(m->state, "down") != 0 && strcmp(m->state, "foreign") != 0;
-        confirmed += m->votes && (!st_reports(m->reply, "tie") || m->reply->unconfirmed == 0);
+        rebuilding += m->reply != NULL && m->reply->will_rebuild != 0;
     }
     const bool all[] = {
         [ALL_ANSWER] = d->absent == 0,
@@ -249,7 +248,7 @@ static bool holds(enum circumstance when, const struct st_diagnosis *d, const st
         [LOAD_FAILS] = load_fails,
         [MOST_RUN] = running >= d->majority,
         [HAS_CLUSTER] = d->cluster != 0,
-        [TIE_IS_STORED] = d->absent == 0 && confirmed < d->majority};
+        [TIE_MAY_HEAL] = d->absent == 0 && rebuilding > 0 && !lacks_digest};
     return all[when];
 }
 

@@ -23,6 +23,11 @@ bool limit_keeps_wrong(struct node *n)
     if (n->wrong_since == 0 && n->diverged_at == 0 && !has_left_tie) {
         return false;
     }
+    FOR_EACH_NODE (x, w) {
+        if (guarded_owes_rebuild_in_tie(x)) {
+            return false;
+        }
+    }
     return right_voters(w) < 2u + has_left_tie
                ? excused(w, EXCUSE_UNDECIDED)
                : w->damage.has_spread && excused(w, EXCUSE_WRONG_MAJORITY);

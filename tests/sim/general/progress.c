@@ -196,7 +196,7 @@ static bool look(struct phase *p)
 {
     struct world *w = p->w;
     world_run_until(w, w->now + w->election / 10);
-    world_restart_poisoned(w);
+    world_restart_fixed(w);
     lasting_judge_votes(w);
     if (p->has_latent_damage && w->alarms != p->alarms) {
         p->follows_faults = true;
