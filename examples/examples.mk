@@ -66,7 +66,7 @@ $(foreach b,bug fix,$(call program,account-rocksdb-$b,$(addprefix tests/integrat
 ACCOUNTS = $(B)/bin/account-$(1)-bug $(B)/bin/account-$(1)-fix
 $(call ACCOUNTS,memory): $(EXAMPLE_HEAP)
 $(call ACCOUNTS,rocksdb): $(B)/obj/tests/integration/rocksdb_account.cpp.o $(EXAMPLE_HEAP)
-$(patsubst %,$(B)/tests/integration/test_%,search after_a_bug other_build history): | $(call ACCOUNTS,memory) $(call have,rocksdb/c.h,$(call ACCOUNTS,rocksdb))
+$(patsubst %,$(B)/tests/integration/test_%,search after_a_bug other_build tied_cluster history): | $(call ACCOUNTS,memory) $(call have,rocksdb/c.h,$(call ACCOUNTS,rocksdb))
 
 # The first of these is a program from before the cluster. The others try options and rocks::DB against a model.
 $(B)/bin/rocksdb-plain $(B)/bin/rocksdb-options $(B)/bin/rocksdb-facade: $(B)/bin/rocksdb-%: $(B)/obj/tests/integration/rocksdb_%.cpp.o $(B)/libraftguard.a

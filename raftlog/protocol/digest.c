@@ -144,6 +144,17 @@ bool rguard__state_is_disputed(const struct rguard_peers *ps)
     return ps->agreement.shared_at < ps->agreement.tie || rguard__has_disputer(ps);
 }
 
+bool rguard__is_contested(const struct rguard_peers *ps)
+{
+    return ps->tie.index != 0 || (ps->agreement.is_lost && ps->agreement.index != 0);
+}
+
+bool rguard__is_contradicted(const struct rguard_peers *ps)
+{
+    return rguard__state_is_disputed(ps) ||
+           (ps->agreement.shared_at < ps->tie.index && rguard__some_voter_is_away(ps));
+}
+
 bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                           const uint8_t *body, struct rguard_digest_reply *heard)
 {
@@ -198,7 +209,6 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
 {
     ps->probation.index = ps->agreement.index = 0;
     ps->agreement.disputer = ps->agreement.shared_at = ps->agreement.tie = 0;
-    ps->agreement.undecidable = false;
     ps->difference.asked = 0;
 }
 
@@ -346,11 +356,11 @@ void rguard__agreement_hurry(struct rguard_peers *ps)
     ps->agreement.index = ps->agreement.last = 0;
 }
 
-/* Tells whether a comparison begins at this tick, if there is a new entry. An open one is not replaced, or a slow
- * link would conclude none. */
+/* Tells whether a comparison begins at this tick, if there is a new entry. An open one is replaced only if a voter
+ * has forgotten its entry, or a slow link would conclude none. */
 static bool is_free(const struct rguard_peers *ps)
 {
-    return ps->agreement.index == 0 &&
+    return (ps->agreement.index == 0 || is_forgotten(ps)) &&
            (rguard__host_allows(ps->node, RGUARD_COMPARES_AT_EACH_TICK) || is_old(ps));
 }
 
@@ -562,7 +572,6 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
     } else if (found == RGUARD_COMPARISON_OUTVOTED) {
         return diverged(ps);
     } else if (found == RGUARD_COMPARISON_UNDECIDED) {
-        a->undecidable = a->undecidable || tally(ps).unknown == 0;
         conclude(ps);
     }
     return RGUARD_VERDICT_NONE;

@@ -6,7 +6,6 @@
 
 #include "raftlog/node/node.h"
 #include "raftlog/protocol/tally.h"
-#include "raftlog/protocol/tie.h"
 
 struct rguard_peers;
 
@@ -45,9 +44,6 @@ struct rguard_agreement
     /* The present state has been in a tie at this log index (tie.h). It is 0 if it has not, or if a
      * majority has been found since. */
     uint64_t tie;
-    /* True if every voter has given its digest and still none has a majority, so waiting cannot
-     * break the tie. */
-    bool undecidable;
     /* This member, which need not vote, has last shown a digest that differs from this replica's,
      * in the run of its process that has this nonce. It is 0 once a majority has agreed. */
     uint64_t disputer, disputer_nonce;
@@ -105,10 +101,10 @@ bool rguard__has_disputer(const struct rguard_peers *ps);
 /* Returns true if this replica's state has such a disputer, or is in a tie. */
 bool rguard__state_is_disputed(const struct rguard_peers *ps);
 /* Returns true if this replica is a party to a tie, or awaits the verdict of a comparison that it has lost. */
-static inline bool rguard__is_contested(const struct rguard_agreement *a, const struct rguard_tie *t)
-{
-    return t->index != 0 || (a->is_lost && a->index != 0);
-}
+bool rguard__is_contested(const struct rguard_peers *ps);
+/* Returns true if the state is disputed, or was rebuilt in a tie whose other side may be away. It must not leave this
+ * replica unconfirmed then. */
+bool rguard__is_contradicted(const struct rguard_peers *ps);
 /* Abandons the open comparisons of digests, and forgets a dispute. Call it when the state has been replaced. */
 void rguard__comparisons_abandon(struct rguard_peers *ps);
 /* Forgets up to where a peer has had the same digest, because the state has been computed anew. */

@@ -88,7 +88,6 @@ void rguard__tie_review(struct rguard_peers *ps)
 void rguard__tie_decide(struct rguard_peers *ps, uint64_t index)
 {
     ps->agreement.tie = ps->tie.differed_ms = 0;
-    ps->agreement.undecidable = false;
     /* The error may have come after an earlier entry. */
     if (index >= ps->tie.index) {
         ps->tie.index = 0;
@@ -104,6 +103,16 @@ void rguard__tie_resume(struct rguard_peers *ps, uint64_t index, bool is_rebuilt
 bool rguard__is_unsettled(const struct rguard_peers *ps)
 {
     return ps->tie.index != 0 || ps->tie.differed_ms != 0;
+}
+
+bool rguard__some_voter_is_away(const struct rguard_peers *ps)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    unsigned present = rguard__conf_votes(members, ps->node->opt.id);
+    FOR_EACH_PEER (c, ps) {
+        present += votes(ps, c) && rguard__peer_is_connected(ps, c->peer);
+    }
+    return present < rguard__conf_voters(members);
 }
 
 struct rguard_sides rguard__tie_sides(const struct rguard_peers *ps)

@@ -48,6 +48,8 @@ void rguard__tie_decide(struct rguard_peers *ps, uint64_t index);
 void rguard__tie_resume(struct rguard_peers *ps, uint64_t index, bool is_rebuilt);
 /* Tells whether a difference awaits a majority, so that the comparisons go on without new entries. */
 bool rguard__is_unsettled(const struct rguard_peers *ps);
+/* Tells whether another voter is not connected, so that its digest is not known. */
+bool rguard__some_voter_is_away(const struct rguard_peers *ps);
 struct rguard_sides rguard__tie_sides(const struct rguard_peers *ps);
 
 #endif

@@ -5,6 +5,7 @@
  *     add N ...    is a command that adds N to the balance; the rest of the line is padding
  *     bonus N      should do the same, but has the bug
  *     audit        is a command that changes nothing
+ *     slip         changes nothing either, but adds 7 if it can remove the file slip-PID, and crashes if trap-PID exists
  *     ?            is a query
  *
  * Each is answered with the balance. The variable READER names the code that cannot bear a spoilt account:

@@ -24,33 +24,32 @@ class Remedies(StatusTest):
     def join(self, node: Troubled, member: Troubled, **env: str) -> None:
         node.start(NO_WATCHDOG, f"--address {node.address} --join {member.address}", **env)
 
-    def test_a_fix_ends_a_new_tie(self) -> None:
+    def remedy_of_lasting_tie(self, node: Troubled) -> str:
+        return str(until(lambda: [t["remedy"] for t in status(node.address)["troubles"]
+                                  if t["code"] == "tie" and "Fix" in t["remedy"]])[0])
+
+    def test_a_fix_ends_a_tie(self) -> None:
         nodes = self.cluster()
         nodes[0].send("4")
-        remedy = self.named("tie", None, nodes[0].address, "--timeout 20")["remedy"]
+        remedy = self.remedy_of_lasting_tie(nodes[0])
         self.assertIn("Restart each member with the fix", remedy)
-        self.assertNotIn("rguard-recover", remedy)
         self.deploy(nodes, nodes, FIXED="1")
         self.assertEqual([node.send("?") for node in self.healthy(nodes)], ["4"] * 3)
 
     @lengthy
-    def test_a_new_cluster_ends_a_tie_that_the_snapshots_have(self) -> None:
-        def advice() -> str:
-            chosen.send("5")
-            return next((t["remedy"] for t in status(chosen.address)["troubles"] if "--new" in t["remedy"]), "")
+    def test_a_new_cluster_ends_a_tie_without_a_fix(self) -> None:
         chosen, *others = nodes = self.cluster()
         chosen.send("4")
-        until(advice)
-        self.deploy(nodes, nodes, FIXED="1")
-        command, right = command_in(until(advice)), chosen.send("?")
+        command = command_in(self.remedy_of_lasting_tie(chosen))
         for node in nodes:
             node.stop()
         self.expect(0, "now cluster", command.replace("DIR", str(chosen.port)))
-        chosen.start(NO_WATCHDOG, peers(nodes), FIXED="1")
+        chosen.start(NO_WATCHDOG, peers(nodes))
+        right = until(lambda: (reply := chosen.send("?")).isdigit() and reply)
         self.expect(0, "has a snapshot", f"rguard-member {chosen.address} snapshot")
         for node in others:
             os.rename(str(node.port), f"{node.port}.kept")
-            self.join(node, chosen, FIXED="1")
+            self.join(node, chosen)
             self.expect(0, "done", command_in(self.named("standby", node, chosen.address)["remedy"]))
         self.assertEqual([node.send("?") for node in self.healthy(nodes)], [right] * 3)
 

@@ -1,10 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A member that only other builds contradict loses nothing, and serves nobody (docs/concepts/divergence.md)."""
-import math
-import time
-
 from account import BONUS, AccountTest
-from cluster import stays, until
+from cluster import until
 from status import status
 
 
@@ -89,19 +86,3 @@ class OnRocksDB(AccountTest):
             until(lambda: all(other.is_ready() for other in others), "the majority")
         until(lambda: self.deposit(others[0]) and "other_build" in first.troubles(), "the wait")
         self.assertEqual({event["step"] for event in first.events("outvoted")}, {"reload", "wait"})
-
-
-class Tie(AccountTest):
-    def test_a_contradicted_snapshot_is_tried_ever_more_rarely(self):
-        def dropped():
-            return max(node.log.read_text().count("not stored: given up") for node in (old, fixed))
-        old, fixed, away = self.found("--snapshot-threshold 100")
-        self.switch(fixed, "fix")
-        self.cluster.settle()
-        away.stop()
-        self.deposits(old, 1)
-        self.spoil(old)
-        self.deposits(old, 110)
-        until(dropped, "a snapshot that is dropped")
-        began = time.monotonic()
-        stays(lambda: dropped() <= 2 + math.log2(2 + 2 * (time.monotonic() - began)), "pauses that double", 8)

@@ -17,7 +17,8 @@ static unsigned away, wrong, right;
 /* ---- an engine that errs once ---------------------------------------------------------------- */
 
 static int (*apply_rightly)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
-static bool errs_next[3];
+static bool errs_next[3], repeats;
+static uint64_t errs_at[3]; /* The error comes back at this entry, until the node is outvoted. */
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
@@ -26,7 +27,9 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         i++;
     }
     const uint64_t misread = 100 + i;
-    const bool errs = errs_next[i];
+    errs_at[i] = errs_next[i] && repeats ? index : errs_at[i];
+    const bool has_diverged = c.nodes[i].rep != NULL && c.nodes[i].rep->node.divergence.index != 0;
+    const bool errs = errs_next[i] || (index == errs_at[i] && !has_diverged);
     errs_next[i] = false;
     return apply_rightly(user, index, errs ? &misread : cmd, errs ? sizeof misread : len, result);
 }
@@ -61,6 +64,8 @@ static void write_one(void)
 static void begin(const char *off)
 {
     setenv("RGUARD_TEST_OFF", off, 1);
+    errs_at[0] = errs_at[1] = errs_at[2] = 0;
+    repeats = false;
     cluster_init(&c, 3);
     c.prepare = prepare;
     c.command_bytes = COMMAND;
@@ -83,24 +88,37 @@ static void write_snapshots(unsigned n)
                rguard__snapshot_index(&c.nodes[right].raft) <= now) {
             assert_true(++writes < 2000);
             write_one();
-            /* A disputed snapshot waits for a confirmation, which no number of writes shortens. */
             cluster_run(&c, writes > 100 ? 10 : 0);
         }
     }
 }
 
-/* The leader errs while a member is away, for longer than the log stays in memory. Before that,
- * so many @confirmed snapshots replace the log that the member lacks. */
-static void long_tie(const char *off, unsigned confirmed)
+static bool both_have_rebuilt(struct cluster *all)
 {
-    begin(off);
+    return all->nodes[wrong].rep->party.step == RGUARD_TIE_HAS_REBUILT &&
+           all->nodes[right].rep->party.step == RGUARD_TIE_HAS_REBUILT;
+}
+
+/* Tells whether the node @i has a snapshot of its state in the tie, and answers nobody. */
+static bool keeps_saved_state(unsigned i)
+{
+    const uint64_t tie = replica(i)->peers.tie.index;
+    return tie != 0 && rguard__snapshot_in_log(&replica(i)->storage) >= tie &&
+           !rguard__may_read(replica(i));
+}
+
+/* The leader errs while a member is away, and again in its rebuild. Before that, so many @confirmed snapshots
+ * replace the log that the member lacks. */
+static void long_tie(unsigned confirmed)
+{
+    begin("");
     cluster_down(&c, away);
     write_snapshots(confirmed);
-    errs_next[wrong] = true;
-    write_snapshots(3);
-    assert_true(rguard__first_withheld(&replica(wrong)->storage) != 0 &&
-                rguard__first_withheld(&replica(right)->storage) != 0);
-    assert_true(replica(wrong)->peers.agreement.tie != 0);
+    errs_next[wrong] = repeats = true;
+    (void)cluster_write(&c, 1, 1);
+    AWAIT(&c, both_have_rebuilt(&c));
+    cluster_run(&c, QUIET_MS);
+    assert_true(keeps_saved_state(wrong) && keeps_saved_state(right));
 }
 
 static bool all_serve_alike(struct cluster *all)
@@ -125,18 +143,12 @@ static int finish(void **state)
 
 /* ---- a member returns ------------------------------------------------------------------------ */
 
-static bool wrong_one_knows(struct cluster *all)
-{
-    return all->nodes[wrong].rep->peers.agreement.diverged > 0;
-}
-
 /* Once the tie is decided, a confirmed snapshot may bring the member the rest of the way. */
 TEST_WITH(test_the_returning_member_decides_from_the_log, NULL, finish)
 {
-    /* The switch is "withheld". */
-    long_tie("", 0);
+    long_tie(0);
     up(away);
-    AWAIT(&c, wrong_one_knows(&c));
+    AWAIT(&c, replica(wrong)->peers.agreement.diverged > 0);
     assert_int_equal(c.nodes[away].engine.restored, 0);
     require_decided();
 
@@ -149,7 +161,7 @@ TEST_WITH(test_the_returning_member_decides_from_the_log, NULL, finish)
 
 TEST_WITH(test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart, NULL, finish)
 {
-    long_tie("", 3);
+    long_tie(3);
     cluster_down(&c, wrong);
     cluster_down(&c, right);
     for (unsigned i = 0; i < 3; i++) {
@@ -157,27 +169,6 @@ TEST_WITH(test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart, NU
     }
     require_decided();
     assert_true(c.nodes[away].engine.restored > 0);
-}
-
-static bool was_sent_a_snapshot(struct cluster *all)
-{
-    return all->nodes[away].engine.restored > 0;
-}
-
-TEST_WITH(test_a_disputed_snapshot_spreads_unless_withheld, NULL, finish)
-{
-    long_tie("withheld", 0);
-    up(away);
-    AWAIT(&c, was_sent_a_snapshot(&c));
-}
-
-TEST_WITH(test_no_log_is_retained_if_all_differ, NULL, finish)
-{
-    begin("");
-    errs_next[wrong] = errs_next[away] = true;
-    write_snapshots(3);
-    assert_true(replica(right)->peers.agreement.undecidable);
-    assert_true(rguard_wal_first_index(replica(right)->node.wal) > 1);
 }
 
 /* ---- nothing more is written ----------------------------------------------------------------- */
@@ -190,7 +181,7 @@ static void err_in_the_last_entry(const char *off)
         replica(i)->node.env.log_budget = 1u << 30;
     }
     errs_next[wrong] = true;
-    write_one();
+    (void)cluster_write(&c, 1, 1);
 }
 
 TEST_WITH(test_an_idle_cluster_compares_once, NULL, finish)

@@ -49,6 +49,16 @@ static void answer_from(struct shell *s, uint64_t peer, uint64_t index, uint64_t
     answer(s, peer, index, digest, 1);
 }
 
+/* Answers the queries with which the replica seeks the first entry that differs, which is @first. */
+static void answer_search(struct shell *s, uint64_t first)
+{
+    const struct rguard_first_difference *d = &s->rep.peers.difference;
+    for (unsigned rounds = 0; d->asked != 0; rounds++) {
+        assert_true(rounds < 14 && !rguard__may_read(&s->rep));
+        answer_from(s, d->peer, d->asked, d->asked < first ? OWN : OTHER);
+    }
+}
+
 static bool open_at(const struct shell *s, uint64_t index)
 {
     return s->rep.peers.agreement.index == index &&
@@ -92,10 +102,12 @@ TEST(test_the_minority_has_diverged)
     answer_from(&s, 3, EVERY, OTHER);
     assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
     answer_from(&s, 4, EVERY, OTHER);
+    answer_search(&s, 7);
     assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
     assert_true(s.rep.rewind.suspect);
     assert_int_equal(rguard__marker(&s.rep.node, RGUARD_MARKER_DOUBTED), 1);
     assert_non_null(strstr(s.log, "diverged: digest 00000000000000aa at index 10"));
+    assert_non_null(strstr(s.log, "the first entry that differs is 7\n"));
     shell_fini(&s);
 }
 
@@ -122,13 +134,72 @@ TEST(test_peers_forget)
     answer_from(&s, 2, EVERY, OTHER);
     answer(&s, 3, EVERY, 0, 0);
     assert_true(open_at(&s, 0));
-    assert_non_null(strstr(s.log, "\"1\":\"00000000000000aa\",\"2\":\"00000000000000bb\"\n"));
-    assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
+    assert_true(rguard__may_read(&s.rep));
     apply_up_to(&s, 2 * EVERY);
     assert_true(open_at(&s, 2 * EVERY));
     answer_from(&s, 2, 2 * EVERY, OTHER);
     answer_from(&s, 3, 2 * EVERY, OTHER);
+    answer_search(&s, EVERY);
     assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
+    shell_fini(&s);
+}
+
+/* The peers are asked again although no entry comes, since one may have rebuilt its state. */
+static void compare_again(struct shell *s)
+{
+    s->net.now_ms += s->rep.node.opt.heartbeat_ms;
+    rguard__agreement_tick(&s->rep.peers);
+    assert_true(open_at(s, EVERY));
+}
+
+TEST(test_a_voter_that_gives_no_digest_delays_a_tie_by_half_a_timeout)
+{
+    struct shell s;
+    start(&s, 3);
+    apply_up_to(&s, EVERY);
+    const uint64_t began_ms = s.net.now_ms;
+    for (; s.net.now_ms - began_ms < s.rep.node.opt.election_ms / 2; compare_again(&s)) {
+        answer_from(&s, 2, EVERY, OTHER);
+        answer(&s, 3, EVERY, 0, 0);
+        assert_true(rguard__may_read(&s.rep));
+    }
+    answer_from(&s, 2, EVERY, OTHER);
+    assert_non_null(strstr(s.log, "\"1\":\"00000000000000aa\",\"2\":\"00000000000000bb\"\n"));
+    answer_search(&s, 4);
+    assert_string_equal(rguard__difference_words(&s.rep.peers).text, "4");
+    answer(&s, 3, EVERY, 0, 0);
+    compare_again(&s);
+    assert_false(rguard__may_read(&s.rep));
+    answer_from(&s, 2, EVERY, OWN);
+    assert_true(rguard__may_read(&s.rep));
+    shell_fini(&s);
+}
+
+TEST(test_a_voter_that_has_diverged_makes_no_tie)
+{
+    struct shell s;
+    start(&s, 2);
+    rguard__peer_record(&s.rep.peers, 2)->handshake.diverged = true;
+    apply_up_to(&s, EVERY);
+    answer_from(&s, 2, EVERY, OTHER);
+    assert_true(rguard__may_read(&s.rep));
+    shell_fini(&s);
+}
+
+/* The peer has restarted from a snapshot, and knows nothing before that. Later it falls silent. */
+TEST(test_the_search_for_the_first_difference_says_what_it_knows)
+{
+    struct shell s;
+    start(&s, 3);
+    apply_up_to(&s, EVERY);
+    answer_from(&s, 2, EVERY, OTHER);
+    answer_from(&s, 3, EVERY, OTHER);
+    answer(&s, 3, 5, 0, 0);
+    answer_from(&s, 3, 7, OTHER);
+    assert_int_equal(rguard__agreement_resume(&s.rep.peers), RGUARD_VERDICT_DEFERRED);
+    s.net.now_ms += s.rep.node.opt.heartbeat_ms;
+    assert_int_equal(rguard__agreement_resume(&s.rep.peers), RGUARD_VERDICT_DIVERGED);
+    assert_non_null(strstr(s.log, "the first entry that differs is among 1 to 7\n"));
     shell_fini(&s);
 }
 
@@ -143,6 +214,8 @@ TEST(test_waits_for_a_snapshot)
     answer_from(&s, 3, EVERY, OTHER);
     answer_from(&s, 4, EVERY, OTHER);
     answer(&s, 5, EVERY, 0, 0); /* The last peer has forgotten, but the others have decided. */
+    answer_search(&s, 1);
+    assert_false(rguard__may_read(&s.rep));
     assert_true(open_at(&s, EVERY));
     RGUARD_RAFT_PUT(&s.raft).data = NULL;
     answer_from(&s, 3, EVERY, OTHER);

@@ -52,7 +52,7 @@ const char *rguard__doubt_awaits(const rguard_replica *rep)
 
 bool rguard__state_is_in_doubt(const rguard_replica *rep)
 {
-    return rguard__is_contested(&rep->peers.agreement, &rep->peers.tie) ||
+    return rguard__is_contested(&rep->peers) ||
            rguard__durable_is_in_doubt(&rep->apply);
 }
 

@@ -86,9 +86,10 @@ static bool has_saved(const rguard_replica *rep)
 
 void rguard__tie_load(rguard_replica *rep)
 {
-    const bool is_rebuilt = holds_saved_state(rep);
+    const bool is_rebuilt =
+        holds_saved_state(rep) && rguard__marker(&rep->node, RGUARD_MARKER_REBUILT) != 0;
     rguard__tie_resume(&rep->peers, rguard__marker(&rep->node, RGUARD_MARKER_TIED), is_rebuilt);
-    rep->party.saved = is_rebuilt ? rguard__snapshot_in_log(&rep->storage) : 0;
+    rep->party.saved = holds_saved_state(rep) ? rguard__snapshot_in_log(&rep->storage) : 0;
 }
 
 void rguard__tie_retain(const rguard_replica *rep, struct rguard_put *put)
@@ -101,6 +102,17 @@ void rguard__tie_retain(const rguard_replica *rep, struct rguard_put *put)
 bool rguard__tie_replays(const rguard_replica *rep)
 {
     return holds_saved_state(rep) && !rguard__has_applied(rep, rep->party.saved);
+}
+
+bool rguard__tie_bars_snapshot(const rguard_replica *rep)
+{
+    if (rguard__tie_replays(rep)) {
+        return true;
+    }
+    /* A peer that gets a state may decide the tie, and the log must stay bounded. */
+    const bool is_needed = (rep->schedule.reasons >> RGUARD_SNAPSHOT_PEER_WAITS & 1) != 0 ||
+                           rep->full.now || rguard__compaction_overdue(&rep->storage);
+    return rep->peers.tie.index != 0 && holds_saved_state(rep) && !is_needed;
 }
 
 /* ---- the rebuild ----------------------------------------------------------------------------- */
@@ -132,26 +144,32 @@ static struct rguard_tie_facts facts(const rguard_replica *rep)
         .has_saved = has_saved(rep)};
 }
 
-/* The markers come first. Without them the load would delete the saved state, and restarts could loop. */
+/* Without the record of "once", restarts could loop. */
+static bool spend(rguard_replica *rep)
+{
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_REBUILT);
+    if (rguard__marker_make(&rep->node, RGUARD_MARKER_REBUILT, build_number(rep)) == 0) {
+        return true;
+    }
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_REBUILT);
+    return false;
+}
+
+/* "Once" is spent last, when any next process would rebuild the state too. */
 static void rebuild(rguard_replica *rep)
 {
-    struct rguard_node *node = &rep->node;
     const uint64_t base = rguard__oldest_base(&rep->storage);
-    rguard__marker_drop(node, RGUARD_MARKER_REBUILT);
-    if (rguard__marker_make(node, RGUARD_MARKER_REBUILT, build_number(rep)) != 0) {
-        return;
-    }
     /* The older snapshots are corrupt, so a load would only bring the saved state back. */
     if (base >= rep->peers.tie.index) {
-        return;
-    }
-    if (!rguard__mark_doubted(&rep->storage, base + 1)) {
-        rguard__doubt_clear(&rep->storage);
-        rguard__marker_drop(node, RGUARD_MARKER_REBUILT);
+        (void)spend(rep);
         return;
     }
     rep->party.saved = rguard__snapshot_in_log(&rep->storage);
-    rguard__say(node, RGUARD_LOG_WARN, "this replica reloads: %s",
+    if (!rguard__mark_doubted(&rep->storage, base + 1) ||
+        rguard__durable_invalidate(&rep->apply) != 0 || !spend(rep)) {
+        return;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "this replica reloads: %s",
                 rguard__end_rule(RGUARD_END_TIED)->words);
     rguard__recompute(rep, RGUARD_END_TIED);
 }
@@ -198,9 +216,6 @@ static void take_step(rguard_replica *rep)
 {
     struct rguard_party *p = &rep->party;
     const bool is_noted = note(rep);
-    if (has_failed(rep)) {
-        return_to_saved_state(rep);
-    }
     p->step = RGUARD_TEST_OFF("tie_rebuilds") ? RGUARD_TIE_NONE : rguard__tie_next(facts(rep));
     if (p->step == RGUARD_TIE_SAVES) {
         rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_TIE);
@@ -246,6 +261,9 @@ void rguard__tie_tick(rguard_replica *rep)
     struct rguard_peers *ps = &rep->peers;
     if (!rguard__may(&rep->node, RGUARD_MAY_BEGIN | RGUARD_MAY_STORE)) {
         return;
+    }
+    if (has_failed(rep)) {
+        return_to_saved_state(rep);
     }
     /* The operator has decided: this is the only voter, or digests are no longer compared. */
     if (ps->tie.index != 0 && (rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id) ||

@@ -10,7 +10,7 @@
  *
  * "Once" holds for each build, so that a fixed engine ends the tie too.
  *
- * Invariant: the saved state stays until the tie is decided, or a newer snapshot is stored. */
+ * Invariant: the saved state stays until the tie is decided. Only a snapshot that a peer or the disk needs replaces it. */
 #ifndef RGUARD_RAFTLOG_REPLICA_TIE_H
 #define RGUARD_RAFTLOG_REPLICA_TIE_H
 
@@ -62,8 +62,10 @@ void rguard__tie_tick(rguard_replica *rep);
 void rguard__tie_lost(rguard_replica *rep);
 /* If @put is the saved state, has it keep the snapshot and the log for the rebuild, even on a short disk. */
 void rguard__tie_retain(const rguard_replica *rep, struct rguard_put *put);
-/* Tells whether a rebuild has yet to reach the saved state. No snapshot is taken meanwhile. */
+/* Tells whether a rebuild has yet to reach the saved state. */
 bool rguard__tie_replays(const rguard_replica *rep);
+/* Tells whether no snapshot may begin, because it would push out the saved state. */
+bool rguard__tie_bars_snapshot(const rguard_replica *rep);
 /* Returns the words for what a party waits for. */
 const char *rguard__tie_awaits(enum rguard_tie_step step);
 

@@ -97,7 +97,7 @@ static struct rguard_source_facts facts(rguard_replica *rep, const struct rguard
         .has_wanted = has_wanted(rep, open) && !distrusts_stored,
         .may_have_older = rguard__snapshot_index(rep->raft) >= r->least && !open->has_found_none &&
                           !distrusts_stored,
-        .is_contradicted = rguard__state_is_disputed(&rep->peers),
+        .is_contradicted = rguard__is_contradicted(&rep->peers),
         .can_save = can_save(rep, r),
         .has_tried = open->attempt != RGUARD_ATTEMPT_NONE,
         .is_ready_to_replay = rguard__suspect_is_ready(rep, r->blocked_at)};

@@ -58,7 +58,7 @@ static bool is_last_source(const rguard_replica *rep)
     if (rguard__confirmation_is_too_late(&rep->peers)) {
         return false;
     }
-    return rep->peers.confirmation.replies.other == 0 && !rguard__state_is_disputed(&rep->peers) &&
+    return rep->peers.confirmation.replies.other == 0 && !rguard__is_contradicted(&rep->peers) &&
            rep->node.divergence.other_build == 0;
 }
 
