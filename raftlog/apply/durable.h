@@ -17,11 +17,18 @@ enum rguard_start {
     RGUARD_START_PUTS_BACK
 };
 
+/* These are the indexes and terms of a directory's snapshots. */
+struct rguard_positions
+{
+    const struct rguard_mark *each;
+    size_t n;
+};
+
 /* Asks the engine for its applied position. Returns RGUARD_EFOREIGN if its state belongs to another
- * data directory, or has content that the first start would destroy. @newest has the index and the term of the
- * directory's newest snapshot, or zeros. */
+ * data directory, or has content that the first start would destroy. A foreign position that one of the
+ * directory's @snapshots may have brought along is no reason for that. */
 int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start,
-                          struct rguard_mark newest, char *errmsg, size_t cap);
+                          struct rguard_positions snapshots, char *errmsg, size_t cap);
 /* Tells whether no start on this directory has accepted a state of the engine yet. */
 bool rguard__durable_is_new(const struct rguard_apply *ap);
 /* Notes on disk that the state is now this directory's to keep or replace. */
@@ -37,6 +44,8 @@ int rguard__durable_before_snapshot(struct rguard_apply *ap);
 /* Notes on disk that the state may bear another directory's position at @index and @term. Call it
  * before the snapshot with these is loaded. An error is logged and returned. */
 int rguard__durable_expect(struct rguard_apply *ap, uint64_t index, uint64_t term);
+/* Does the same for a position that no snapshot of this directory has in its name yet. */
+int rguard__durable_expect_unnamed(struct rguard_apply *ap, uint64_t index, uint64_t term);
 /* Notes on disk that a start may keep the state that was loaded from the snapshot at @index and @term, if the
  * engine's loads are durable. Call it once the replica has accepted that state, and stored the snapshot. */
 void rguard__durable_loaded(struct rguard_apply *ap, uint64_t index, uint64_t term);

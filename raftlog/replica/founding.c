@@ -34,22 +34,23 @@ static const struct raft_snapshot first = {.index = RGUARD_FIRST_STATE_INDEX,
 static int find_if_empty(rguard_replica *rep, bool *empty);
 static int check_used_directory(const rguard_replica *rep, char *errmsg, size_t cap);
 
-/* Returns the position of the newest snapshot, with which a durable engine's own is compared, or zeros. */
-static struct rguard_mark newest_snapshot(const rguard_replica *rep)
+/* Returns the positions of the snapshots, with which a durable engine's own is compared. They are stored in @each. */
+static struct rguard_positions snapshot_positions(const rguard_replica *rep,
+                                                  struct rguard_mark each[static MAX_FILES])
 {
-    const struct rguard_mark none = {.index = 0};
+    struct rguard_positions all = {.each = each};
     struct listing l;
-    if (rep->apply.engine.durable == NULL) {
-        return none;
+    if (rep->apply.engine.durable == NULL || rguard__snapshots_list(rep->node.disk, &l) != 0) {
+        return all;
     }
-    if (rguard__snapshots_list(rep->node.disk, &l) != 0 || l.n == 0) {
-        return none;
+    for (int i = 0; i < l.n; i++) {
+        /* The first state of every cluster has the same index and term, and so tells nothing. */
+        if (l.files[i].index > RGUARD_FIRST_STATE_INDEX) {
+            each[all.n++] =
+                (struct rguard_mark){.index = l.files[i].index, .term = l.files[i].term};
+        }
     }
-    /* The first state of every cluster has the same index and term, and so tells nothing. */
-    if (l.files[0].index <= RGUARD_FIRST_STATE_INDEX) {
-        return none;
-    }
-    return (struct rguard_mark){.index = l.files[0].index, .term = l.files[0].term};
+    return all;
 }
 
 /* Returns which start this is, if the program has @asked to found a cluster from the engine's state or not,
@@ -85,8 +86,9 @@ int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
         return rguard__fail(errmsg, cap, rv, "%s: %s", rep->node.opt.dir, rguard_strerror(rv));
     }
     const bool interrupted = rguard__is_interrupted(copies);
+    struct rguard_mark positions[MAX_FILES];
     rv = rguard__durable_start(ap, interrupted ? RGUARD_START_PUTS_BACK : start,
-                               newest_snapshot(rep), errmsg, cap);
+                               snapshot_positions(rep, positions), errmsg, cap);
     const bool has_position = ap->durable.found.index != 0;
     /* No comparison leaves an applied position, so this state is another one than the copy's. */
     if (rv == 0 && interrupted && has_position) {

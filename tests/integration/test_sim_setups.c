@@ -104,6 +104,16 @@ TEST(a_process_may_end_for_a_fault_that_has_struck_it)
     ends_for("misdirected_write_hits_table", "policy is restart");
 }
 
+/* The schedule counts disk operations, so a change could move its crash out of the load unnoticed. */
+TEST(the_power_fails_between_a_load_and_the_name_of_its_snapshot)
+{
+    assert_int_equal(
+        simulate("",
+                 "--schedule tests/sim/schedules/loses_note_of_unnamed_snapshot.sched --verbose | "
+                 "grep -a -A3 'it is as a snapshot has left it' | grep -ac 'snapshot at 0,'"),
+        0);
+}
+
 TEST(a_member_without_a_usable_state)
 {
     found("mismatch_stays", "stateless", SAFETY);

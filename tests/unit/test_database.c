@@ -6,7 +6,7 @@
 #include "stored_shell.h"
 
 enum outcome { KEPT, REPLACED, REFUSED };
-enum { POSITION = 6, SNAPSHOT = 4, FOREIGN = 77 };
+enum { POSITION = 6, SNAPSHOT = 4, OLDER_SNAPSHOT = 2, FOREIGN = 77 };
 
 /* The engine's database has only a position and a digest. */
 static struct rguard_mark position;
@@ -67,7 +67,8 @@ static void begin(unsigned voters)
     crashed_in = RGUARD__CALLBACK_NONE;
     engine_flags = 0;
     open_engine();
-    assert_int_equal(rguard__durable_start(&rep->apply, RGUARD_START_FIRST, position, NULL, 0), 0);
+    const struct rguard_positions none = {};
+    assert_int_equal(rguard__durable_start(&rep->apply, RGUARD_START_FIRST, none, NULL, 0), 0);
     rguard__durable_accept(&rep->apply);
     assert_int_equal(rguard__durable_invalidate(&rep->apply), 0);
     rguard__commit(&rep->apply, POSITION, TERM);
@@ -81,14 +82,16 @@ static enum outcome start_after(uint32_t flags, unsigned in_a_row)
                                         .v = {.term = TERM, .index = POSITION + 1},
                                         .flags = flags,
                                         .callback = crashed_in};
-    const struct rguard_mark newest = {.index = SNAPSHOT, .term = TERM};
+    const struct rguard_mark each[] = {{.index = SNAPSHOT, .term = TERM},
+                                       {.index = OLDER_SNAPSHOT, .term = TERM}};
+    const struct rguard_positions snapshots = {each, 2};
     restart();
     open_engine();
     rep->node.state.phase = RGUARD_PHASE_OPENED;
     rep->apply.guard.ends.record.in_a_row = in_a_row;
     assert_int_equal(rguard__follow_crash_file(rep, &crash), 0);
     rguard__poison_resume(rep);
-    const int rv = rguard__durable_start(&rep->apply, RGUARD_START_AGAIN, newest, NULL, 0);
+    const int rv = rguard__durable_start(&rep->apply, RGUARD_START_AGAIN, snapshots, NULL, 0);
     rep->node.state.phase = RGUARD_PHASE_RUNNING;
     if (rv != 0) {
         assert_int_equal(rv, RGUARD_EFOREIGN);
@@ -178,7 +181,7 @@ TEST_SHELL(a_crash_on_trial_costs_only_a_database_that_has_the_result)
 /* Loads another member's snapshot at @index, up to the point at which the replica would accept it. */
 static void load(uint64_t index)
 {
-    assert_int_equal(rguard__durable_expect(&rep->apply, index, TERM), 0);
+    assert_int_equal(rguard__durable_expect_unnamed(&rep->apply, index, TERM), 0);
     assert_int_equal(rguard__durable_invalidate(&rep->apply), 0);
     position = (struct rguard_mark){index, TERM, FOREIGN, FOREIGN};
     rep->apply.digests.present = ++digest;
@@ -237,6 +240,35 @@ TEST_SHELL(a_load_that_has_changed_nothing_leaves_the_earlier_one_explained)
     load(POSITION);
     assert_int_equal(rguard__durable_expect(&rep->apply, POSITION + 1, TERM), 0);
     assert_int_equal(start(), REPLACED);
+}
+
+TEST_SHELL(no_single_lost_file_makes_a_loaded_database_foreign)
+{
+    static const char *const losses[] = {"rm loaded", "truncate -s 0 loaded", "rm durable",
+                                         "truncate -s 0 durable"};
+    enum { NOTHING, OWN_LOAD_BEGINS, OWN_LOAD_ENDS, LOAD_AFTER_START, OTHER_DATABASE, EVENTS };
+    for (unsigned number = 0; number < 4 * EVENTS; number++) {
+        unsigned n = number;
+        const char *loss = losses[digit(&n, 4)];
+        const unsigned event = digit(&n, EVENTS);
+        begin(3);
+        load(POSITION);
+        if (event == OWN_LOAD_BEGINS || event == OWN_LOAD_ENDS) {
+            assert_case(number, start(), REPLACED);
+            assert_int_equal(rguard__durable_expect(&rep->apply, OLDER_SNAPSHOT, TERM), 0);
+            assert_int_equal(rguard__durable_invalidate(&rep->apply), 0);
+            position.index = event == OWN_LOAD_ENDS ? OLDER_SNAPSHOT : POSITION;
+        }
+        sh_exited(sh_run("cd %s && %s", stored.dir, loss), 0);
+        /* That load ends before it has changed the state. */
+        if (event == LOAD_AFTER_START) {
+            assert_case(number, start(), REPLACED);
+            load(POSITION + 1);
+            position.index = POSITION;
+        }
+        position.index += event == OTHER_DATABASE;
+        assert_case(number, start(), event == OTHER_DATABASE ? REFUSED : REPLACED);
+    }
 }
 
 /* ---- faults ---------------------------------------------------------------------------------- */

@@ -36,7 +36,9 @@ static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_loa
 {
     what.had_state = !rguard__lacks_state(&rep->node);
     what.began_ms = rguard__now(&rep->node);
-    const int noted = rguard__durable_expect(&rep->apply, what.index, what.term);
+    const int noted = what.source == RGUARD_SOURCE_OWN
+                          ? rguard__durable_expect(&rep->apply, what.index, what.term)
+                          : rguard__durable_expect_unnamed(&rep->apply, what.index, what.term);
     /* A peer offers its snapshot again, so that can wait for the note, unless it is to free the disk. */
     if (noted != 0 && !rguard__is_out_of_space(noted) && what.source != RGUARD_SOURCE_OWN) {
         return noted;
