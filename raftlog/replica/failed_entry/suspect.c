@@ -5,7 +5,8 @@
  * state, and the results there. Their number has the first result in its low half, and any second one above, which may
  * be the same.
  *
- * Tests: tests/integration/test_donor.py, tests/unit/test_snapshot_trust.c and tests/sim/schedules/donor_*.sched. */
+ * Tests: tests/integration/test_donor.py, tests/unit/test_suspect.c, tests/unit/test_snapshot_trust.c and
+ * tests/sim/schedules/donor_*.sched. */
 #include "guard/support/hash.h"
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"

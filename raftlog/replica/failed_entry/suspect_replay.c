@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file begins the replay of a suspect, and acts on its outcome. suspect.h has the rules.
  *
- * Tests: tests/integration/test_donor.py and tests/sim/schedules/donor_*.sched. */
+ * Tests: tests/integration/test_donor.py, tests/unit/test_suspect.c and tests/sim/schedules/donor_*.sched. */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
