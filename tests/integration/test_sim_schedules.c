@@ -297,6 +297,7 @@ TEST(a_suspect_computes_its_state_twice_before_it_sends_it)
     rule("donor_errs", "suspect", SAFETY);
     found("donor_errs_in_replay", "replay_digest", SAFETY);
     expect(GREEN, "", "--profile donor --seeds 40");
+    expect(SAFETY, "suspect", "--profile donor --seeds 100");
     decides("donor_blocked_later", 0, 0);
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/donor_busy.sched --verbose | "

@@ -589,7 +589,8 @@ static void make_donor(struct maker *m)
     const uint64_t all = (UINT64_C(2) << m->s->nodes) - 2, policy = between(m, 0, 2);
     m->s->threshold = (unsigned)between(m, 4, 150);
     m->s->trailing = (unsigned)between(m, 1, 2 * m->s->threshold);
-    m->s->think_us = (unsigned)between(m, 2000, 30000);
+    /* Frequent writes overwrite the error before anybody asks for an unconfirmed state. */
+    m->s->think_us = (unsigned)between(m, 2000, once_in(m, 2) ? 30000 : 600000);
     m->s->images = once_in(m, 4) ? 16 : 0;
     m->s->digests = once_in(m, 3) ? 24 : 256;
     schedule_add(m->s, &(struct step){0, STEP_REPEAT, {once_in(m, 2), policy, once_in(m, 2)}});
