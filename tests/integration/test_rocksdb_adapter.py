@@ -23,15 +23,18 @@ SMALL_MEMTABLE, FILLER = "write_buffer_size=65536", "W put 0 z " + 70000 * "x"
 EVERYTHING = "R scan 0 - - scan 1 - - scan 2 - -"
 # With this library, the sync of a table makes the file "held", and waits while the file "hold" exists.
 # It then fails if the file "full" exists, or if "tight" does and the table has over 1 MB. With "tight",
-# the database's disk also seems to have only that much free space.
+# the database's disk also seems to have only that much free space. If the file "once" exists, the next sync of a
+# manifest removes it and fails. With HASTE, the steady clock of C++ runs 50 times as fast.
 HELD_SYNCS = """
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/syscall.h>
+#include <time.h>
 #include <unistd.h>
 int fdatasync(int fd)
 {
@@ -44,7 +47,15 @@ int fdatasync(int fd)
         return errno = ENOSPC, -1;
     if (strstr(path, ".sst") && access("full", F_OK) == 0)
         return errno = ENOSPC, -1;
+    if (strstr(path, "MANIFEST") && unlink("once") == 0)
+        return errno = ENOSPC, -1;
     return syscall(SYS_fdatasync, fd);
+}
+long long _ZNSt6chrono3_V212steady_clock3nowEv(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (now.tv_sec * 1000000000LL + now.tv_nsec) * (getenv("HASTE") ? 50 : 1);
 }
 int statvfs(const char *path, struct statvfs *disk)
 {
@@ -253,6 +264,23 @@ class Alone(ClusterTest):
             self.assertEqual(node.answer("W add 0 n 1"), count)
             node.snapshot()
         self.assertNotIn("ended", run(f"rguard-status --history --json {node.address}")[1])
+
+    def test_a_database_that_stays_stopped_beside_room_is_opened_anew_at_growing_pauses(self) -> None:
+        """After a failed write of its manifest, RocksDB waits for the space of a whole memtable."""
+        node = self.with_held_syncs(QuietLedger, FAMILIES="1", HASTE="1")
+        Path("tight").touch()
+        for number, pause in enumerate((10, 20, 10)):
+            if number == 2:
+                os.utime(f"{node.port}/db/raftguard-restarts", (0, 0))
+            node.answer(f"W put 0 before{number} 1")
+            Path("once").touch()
+            until(lambda: run(f"rguard-member {node.address} snapshot {node.id}") and not Path("once").exists())
+            # The adapter's batch takes the first write, and the second has to wait.
+            for _ in range(2):
+                node.answer(f"W put 0 after{number} 1")
+            self.assertEqual(node.answer(f"R get 0 before{number} - get 0 after{number} -"), "1 1")
+            self.assertEqual(re.findall(r"has had room for (\d+) s", node.log.read_text())[number:], [str(pause)])
+        self.assertEqual(len(re.findall(r"state at entry \d+ is kept", node.log.read_text())), 3)
 
     def test_writes_go_on_while_a_snapshot_waits_for_its_tables(self) -> None:
         node = self.with_held_syncs(QuietLedger)

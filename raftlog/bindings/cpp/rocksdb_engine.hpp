@@ -13,6 +13,7 @@
 #include <raftguard/rocksdb_garbage.hpp>
 #include <raftguard/rocksdb_import.hpp>
 #include <raftguard/rocksdb_monitor.hpp>
+#include <raftguard/rocksdb_patience.hpp>
 
 #include <rocksdb/snapshot.h>
 
@@ -34,8 +35,6 @@ struct Engine
     static constexpr size_t MOST_BATCHED = 48;
     /* Opening takes about this much space, for a new manifest and a file of options. */
     static constexpr uint64_t SPACE_TO_OPEN = 512 << 10;
-    /* RocksDB's own recovery from a full disk looks for space every 5 s. */
-    static constexpr std::chrono::seconds LONGEST_IDLE_WAIT{10};
 
     /* The first setup is the program's, and configure() makes the second from it. */
     Setup setup, completed;
@@ -57,8 +56,8 @@ struct Engine
      * it anew. */
     std::atomic<bool> is_read_only = false;
     mutable std::shared_mutex reopening;
-    /* Since this time RocksDB has refused writes without a reason, and its count of errors has stayed as seen. */
-    std::optional<std::chrono::steady_clock::time_point> idle_since;
+    /* This runs while RocksDB refuses writes without a reason, and its count of errors stays as seen. */
+    std::optional<Patience> patience;
     uint64_t seen_space_errors = 0;
 
     static Engine &of(void *user)
@@ -213,12 +212,13 @@ struct Engine
         /* A further error shows that RocksDB still tries. */
         const bool has_tried = std::exchange(seen_space_errors, errors) != errors;
         if (refusal != RGUARD_ENOTNOW || errors == 0 || has_tried || has_reason_to_wait()) {
-            idle_since.reset();
+            patience.reset();
             return false;
         }
-        const auto now = std::chrono::steady_clock::now();
-        idle_since = idle_since.value_or(now);
-        return now - *idle_since > LONGEST_IDLE_WAIT;
+        if (!patience) {
+            patience.emplace(folder);
+        }
+        return patience->is_over();
     }
 
     uint64_t digest() const
@@ -237,7 +237,9 @@ struct Engine
         const int refusal = with_files([&] { writable(); });
         /* This error ends the process, because there is no rollback(). The next one opens the database anew. */
         if (is_stuck(refusal)) {
-            report("takes no writes, although its disk has long had room again");
+            report("takes no writes, although its disk has had room for " +
+                   std::to_string(patience->length().count()) + " s");
+            patience->count_end();
             return -ENOSPC;
         }
         transaction->result.clear();
