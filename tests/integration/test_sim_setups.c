@@ -117,7 +117,8 @@ TEST(the_power_fails_between_a_load_and_the_name_of_its_snapshot)
 TEST(a_member_without_a_usable_state)
 {
     found("mismatch_stays", "stateless", SAFETY);
-    found("wrong_state_is_saved", "same_entry", SAFETY);
+    /* The save for a tie would come first. */
+    found("wrong_state_is_saved", "same_entry,tie_rebuilds", SAFETY);
     found("bad_block_bars_election", "last_resort", LIVENESS);
     seeds_pass("fill_at_same_entry", 4);
     expect(LIVENESS, "",
