@@ -367,6 +367,20 @@ static int judge_copy(rguard_replica *rep, enum finding *out, char *errmsg, size
     return rv == 0 ? 0 : fail_to_compare(rv, errmsg, cap);
 }
 
+/* The engine is about to be emptied, so a copy that the disk has spoilt must not count. It is removed. */
+static int verify_copy(rguard_replica *rep)
+{
+    struct rguard_snapshot_reader r;
+    int rv = rguard__reader_open(&r, rep->node.disk, kept.index, kept.term);
+    rv = rv != 0 ? rv : rguard__reader_read(&r, NULL, r.head.bytes - r.at);
+    rguard__reader_close(&r);
+    if (rv == 0 || !rguard__blames_snapshot(rv)) {
+        return rv;
+    }
+    (void)rguard__snapshot_remove(&rep->storage, &kept);
+    return -EIO;
+}
+
 /* Saves the engine's state as the copy "kept". */
 static int make_copy(rguard_replica *rep, char *errmsg, size_t cap)
 {
@@ -384,6 +398,7 @@ static int make_copy(rguard_replica *rep, char *errmsg, size_t cap)
         1};
     int rv = rguard__save_now(rep, s, 0);
     rv = commits_after(&rep->apply, rv) ? rguard__save_now(rep, s, 0) : rv;
+    rv = rv != 0 ? rv : verify_copy(rep);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv,
                             "the engine may have data, which is left as it is, because no copy can "

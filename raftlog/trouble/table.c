@@ -301,6 +301,8 @@ static const struct rguard_trouble rows[] = {
     {"rejects_no_more", LASTS, CRITICAL,
      "So many commands in a row were rejected that no further one is.",
      "The build may crash on every command. Go back to the last one, or fix it."},
+    {"needs_snapshot", ASKED, INFO, "The member asks its peers for a snapshot.",
+     "Wait. If it lasts, start the members that are down, and mend the troubles of the others."},
     {"retries", ASKED, INFO, "The member will try the entry that blocks it again.",
      "If that succeeds, it goes on by itself."},
     {"needs_force", ASKED, INFO, "The entry that blocks the member can only be rejected by force.",

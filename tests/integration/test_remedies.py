@@ -18,6 +18,8 @@ class Backup(Warned):
             node.kill()
         (member.home / "load_errs").touch()
         await_event(member.start("restart snapshots short_log"), "no_state")
+        address = member.peers.split(",")[nodes.index(member)]
+        until(lambda: "of its peers: none is connected" in run(f"rguard-status {address}")[1], "the wait")
         save = f"rguard-backup save {member.home}/data {member.home}/backup"
         code, said = run(save)
         self.assertNotEqual(code, 0)

@@ -298,7 +298,7 @@ static void refused(struct node *n, int rc)
     sim_disk_kill(n->disk);
     gone(n);
     bool passing = rc == -EIO || rc == -ENOSPC || rc == -EMFILE || rc == -ENOMEM ||
-                   (rc == -EXDEV && n->links_fail);
+                   (rc == -EXDEV && n->links_fail) || (rc == -EAGAIN && n->failed.io);
     /* No program starts without its state, and no first start during the pause after crashes in its save. */
     if (n->sharing.load_has_erred || (rc == -EAGAIN && save_bug_is_open(n))) {
         world_at(w, w->now + w->election, EV_BOOT, n);

@@ -209,7 +209,8 @@ static int remove_oldest(struct wal_prealloc *f)
     if (rc != 0 && rc != -ENOENT) {
         return rc;
     }
-    return f->freed == f->freed_end ? f->disk->ops->sync_dir(f->disk) : 0;
+    /* A file system may free the space of a removed file only when the removal is durable. */
+    return f->freed_end - f->freed <= f->syncs_at ? f->disk->ops->sync_dir(f->disk) : 0;
 }
 
 static int work(void *user)
@@ -438,6 +439,7 @@ void rguard__wal_prealloc_step(rguard_wal *w)
     }
     f->freed = oldest_freed(f);
     f->freed_end = f->free_to;
+    f->syncs_at = f->ample_space ? 0 : pool_limit(w);
     f->running = true;
     const struct rguard_disk_ops *ops = w->disk->ops;
     if (ops->background == NULL || ops->background(w->disk, work, done, w) != 0) {

@@ -45,6 +45,7 @@ struct wal_prealloc
     struct wal_fingerprints *fingerprints;
     /* The segment files from `freed` up to, but not including, `freed_end` are no longer needed. */
     uint64_t freed, freed_end;
+    uint64_t syncs_at; /* The directory is synced after a removal that leaves at most so many. */
     /* A block that holds the spare's header. */
     uint8_t *block;
 

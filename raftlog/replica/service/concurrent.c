@@ -28,6 +28,8 @@ static bool show(rguard_replica *rep)
     const bool may = rguard__state_counts(rep) && rguard__may_read(rep);
     if (may) {
         rep->submits.shown = rep->apply.changes;
+    } else if (rguard__is_contested(&rep->peers)) {
+        rep->submits.shown = 0; /* A body that still runs must not release its answer. */
     }
     return may;
 }

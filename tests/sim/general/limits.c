@@ -66,11 +66,23 @@ static bool knows_no_member(const struct node *n)
     return knows_none;
 }
 
+/* A log from before the other voters have left knows nothing of that, and the non-voters have entries that it lacks. */
+static bool sole_voter_is_on_old_copy(struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    bool is = false;
+    FOR_EACH_NODE (n, w) {
+        is = is || (members != NULL && n->old_copy.is_back && rguard__conf_lone(members, n->id));
+    }
+    return is && world_leader(w) == NULL;
+}
+
 bool limit_keeps_out(struct node *n)
 {
     struct world *w = n->w;
     return limit_keeps_wrong(n) || (damage_has_majority(w) && excused(w, EXCUSE_WRONG_MAJORITY)) ||
            (damage_is_in_every_source(n) && excused(w, EXCUSE_DAMAGED_SOURCE)) ||
+           (sole_voter_is_on_old_copy(w) && excused(w, EXCUSE_NO_MAJORITY)) ||
            (knows_no_member(n) && excused(w, EXCUSE_UNKNOWN_MEMBERS)) ||
            (lasting_needs_late_founder(w) && excused(w, EXCUSE_LATE_FOUNDER)) ||
            (damage_leaves_no_state(w) && excused(w, EXCUSE_NO_STATE_LEFT)) ||

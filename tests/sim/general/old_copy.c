@@ -31,6 +31,7 @@ static void take_copy(struct node *n)
     sim_disk_capacity(c->disk, 0);
     c->promise = n->promise;
     c->recorded_then = c->recorded;
+    c->extent = n->victim.extent;
 }
 
 static bool is_on(enum volume volume, const char *name)
@@ -76,8 +77,10 @@ static void put_back(struct node *n, enum volume volume, vtime after)
     }
     c->disk = NULL;
     n->remedies.database = DATABASE_IS_UNJUDGED;
+    /* The copy has the damage of its time, and no evidence of it. */
+    n->victim.extent = MAX((unsigned)n->victim.extent, c->extent);
     if (volume != DATABASE_VOLUME) {
-        w->has_old_copy = true;
+        w->has_old_copy = c->is_back = true;
         n->had = MAX(n->had, n->promise.last);
         n->promise = c->promise;
         n->crash.magic = 0;

@@ -28,6 +28,8 @@ struct old_copy
     uint64_t seen_at;
     /* Only the log's volume was put back, and the node has not started since. */
     bool has_older_log;
+    bool is_back;    /* The node has returned on a copy of its log. */
+    unsigned extent; /* This was the extent of the damage to its state, when the copy was taken. */
 };
 
 /* Runs a `copy` or `put_back` step. Returns false for any other step. */

@@ -47,8 +47,13 @@ static void judge_files(struct node *n)
     } else if (r->has_state) {
         note_newest_snapshot(n);
     } else if (r->snapshot[0] != '\0' && sim_file_inode(n->disk, r->snapshot) == 0) {
-        world_fail(n->w, RUN_SAFETY, "node %u has no state, and gives up the intact %s",
-                   (unsigned)n->id, r->snapshot);
+        const struct remedies before = *r;
+        note_newest_snapshot(n);
+        /* A member whose last result awaits its verdict still completes the snapshot that it has begun. */
+        if (!guarded_provisional(n) || strcmp(r->snapshot, before.snapshot) < 0) {
+            world_fail(n->w, RUN_SAFETY, "node %u has no state, and gives up the intact %s",
+                       (unsigned)n->id, before.snapshot);
+        }
     }
 }
 

@@ -83,7 +83,8 @@ static bool others_were_heard(const struct node *n, vtime since)
 void spared_observe(struct node *n)
 {
     const bool is_ready = node_up(n) && n->remedies.has_state && guarded_votes(n) &&
-                          strcmp(guarded_state(n), "serving") == 0 && !guarded_is_closing(n);
+                          strcmp(guarded_state(n), "serving") == 0 && !guarded_is_closing(n) &&
+                          !rguard__is_contested(&replica_of(n)->peers);
     n->spared.ready_until = is_ready ? NEVER : MIN(n->spared.ready_until, n->w->now);
     FOR_EACH_NODE (x, n->w) {
         vtime *until = &n->spared.connected_until[x->id];
@@ -147,11 +148,13 @@ bool spared_owes_rebuild(const struct node *n)
 
 bool spared_from_leading(const struct node *n)
 {
+    /* One hang may follow another, and the leader learns nothing between the two. */
+    const vtime since = lately(n) - MIN(lately(n), n->w->now - n->remedies.ran_at);
     uint32_t running = 0;
     FOR_EACH_NODE (x, n->w) {
-        running |= (uint32_t)(node_up(x) || x->remedies.ran_at >= lately(n)) << x->id;
+        running |= (uint32_t)(node_up(x) || x->remedies.ran_at >= since) << x->id;
     }
-    return are_majority(n, running) || n->leads_since >= lately(n);
+    return are_majority(n, running) || n->leads_since >= since;
 }
 
 /* ---- the answers ----------------------------------------------------------------------------- */
@@ -223,6 +226,8 @@ WRAP(bool, rguard__may_remedy, rguard_replica *rep, enum rguard_remedy remedy, u
     /* This remedy follows at once, so no peer may go ahead on this member's earlier replies. */
     if (may && remedy == RGUARD_REMEDY_REBUILD_DATABASE) {
         s->ready_until = 0;
+        /* The start has kept the database, although its member may not have served from it yet. */
+        n->remedies.database = DATABASE_IS_UNJUDGED;
     }
     return may;
 }
