@@ -145,7 +145,7 @@ struct Member : LoneEngine
     {
         require(real().SetDBOptions({{"avoid_flush_during_shutdown", "true"}}).ok(), "an option");
         store.close();
-        require(engine->durable(engine->user, &mark) == 0, "a restart");
+        require(open(), "a restart");
     }
 };
 

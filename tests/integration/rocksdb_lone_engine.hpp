@@ -49,7 +49,13 @@ struct LoneEngine
             return false;
         }
         engine = options.engine;
-        return engine->durable(engine->user, &mark) == 0;
+        return open();
+    }
+
+    bool open()
+    {
+        const int rv = engine->durable(engine->user, &mark);
+        return rv == 0 || rv == RGUARD_EEMPTY;
     }
 
     /* Makes a snapshot, verifies it, and has @other load it. */

@@ -282,6 +282,16 @@ class Alone(ClusterTest):
             self.assertEqual(re.findall(r"has had room for (\d+) s", node.log.read_text())[number:], [str(pause)])
         self.assertEqual(len(re.findall(r"state at entry \d+ is kept", node.log.read_text())), 3)
 
+    def test_a_new_node_neither_warns_nor_keeps_a_copy(self) -> None:
+        """The last node finds the blank database that the one before it has left."""
+        outside = {"FOLDER": os.path.abspath("db")}
+        for env in {}, outside, outside:
+            node = QuietLedger(self).start(**env)
+            node.answer("R")
+            node.kill()
+            self.assertNotIn("RGUARD_EEMPTY", node.log.read_text())
+            self.assertEqual(node.files("quarantine-*"), [])
+
     def test_writes_go_on_while_a_snapshot_waits_for_its_tables(self) -> None:
         node = self.with_held_syncs(QuietLedger)
         node.answer("W add 0 n 1 add 1 n 1")

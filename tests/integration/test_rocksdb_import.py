@@ -277,6 +277,14 @@ class Ownership(ImportTest):
             self.refuses(node, "data of another program", FOLDER="db")
             self.assertTrue(bytes_of(f"{node.port}/db") == before, steps)
 
+    def test_a_new_node_takes_no_pairs_without_a_position_for_empty(self):
+        """Nothing but the pairs tells this database from a blank one of the adapter."""
+        self.write(SOME)
+        Path("old/db/RAFTGUARD").touch()
+        for file in Path("old/db").glob("OPTIONS-*"):
+            file.unlink()
+        self.refuses(Ledger(self), "has data that does not come from")
+
     def test_a_database_to_which_its_program_has_returned_is_foreign_again(self):
         env = {"FAMILIES": "2"}
         self.write("put 0 a 1", **env)

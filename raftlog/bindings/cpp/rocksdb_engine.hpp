@@ -95,7 +95,10 @@ struct Engine
             return of(user).in_folder([&] { of(user).load(what->dir); });
         };
         callbacks.durable = [](void *user, rguard_mark *mark) {
-            return of(user).in_folder([&] { *mark = of(user).durable(); });
+            return of(user).in_folder([&] {
+                *mark = of(user).durable();
+                check(of(user).is_empty() ? RGUARD_EEMPTY : 0);
+            });
         };
         callbacks.metrics = [](void *user, char *buf, size_t cap) {
             std::string text;
@@ -422,7 +425,13 @@ struct Engine
         /* With -ENOTEMPTY a new directory, which has no log to rebuild the database from, keeps it. */
         check(has_file(folder, holds_data) ? -ENOTEMPTY : 0);
         load(nullptr);
-        throw Failure{RGUARD_EEMPTY};
+        return {};
+    }
+
+    /* Tells whether a database is open that has neither a position nor a pair. */
+    bool is_empty() const
+    {
+        return database && database->record.mark.origin == 0 && is_blank(*database);
     }
 
     /* The user may have made the folder, or an earlier release. One of another owner cannot be changed. */
