@@ -23,8 +23,9 @@ SMALL_MEMTABLE, FILLER = "write_buffer_size=65536", "W put 0 z " + 70000 * "x"
 EVERYTHING = "R scan 0 - - scan 1 - - scan 2 - -"
 # With this library, the sync of a table makes the file "held", and waits while the file "hold" exists.
 # It then fails if the file "full" exists, or if "tight" does and the table has over 1 MB. With "tight",
-# the database's disk also seems to have only that much free space. If the file "once" exists, the next sync of a
-# manifest removes it and fails. With HASTE, the steady clock of C++ runs 50 times as fast.
+# the database's disk also seems to have only that much free space, and with "scarce" 20 MB. If the file "once" exists,
+# the next sync of a manifest removes it and fails, for lack of space or of QUOTA. With HASTE, the steady clock of C++
+# runs 50 times as fast.
 HELD_SYNCS = """
 #include <errno.h>
 #include <fcntl.h>
@@ -48,7 +49,7 @@ int fdatasync(int fd)
     if (strstr(path, ".sst") && access("full", F_OK) == 0)
         return errno = ENOSPC, -1;
     if (strstr(path, "MANIFEST") && unlink("once") == 0)
-        return errno = ENOSPC, -1;
+        return errno = getenv("QUOTA") ? EDQUOT : ENOSPC, -1;
     return syscall(SYS_fdatasync, fd);
 }
 long long _ZNSt6chrono3_V212steady_clock3nowEv(void)
@@ -63,6 +64,8 @@ int statvfs(const char *path, struct statvfs *disk)
     close(fd);
     if (rc == 0 && strstr(path, "/db") && access("tight", F_OK) == 0)
         disk->f_bfree = disk->f_bavail = 1000000 / disk->f_bsize;
+    if (rc == 0 && strstr(path, "/db") && access("scarce", F_OK) == 0)
+        disk->f_bfree = disk->f_bavail = 20000000 / disk->f_bsize;
     return rc;
 }
 """
@@ -281,6 +284,61 @@ class Alone(ClusterTest):
             self.assertEqual(node.answer(f"R get 0 before{number} - get 0 after{number} -"), "1 1")
             self.assertEqual(re.findall(r"has had room for (\d+) s", node.log.read_text())[number:], [str(pause)])
         self.assertEqual(len(re.findall(r"state at entry \d+ is kept", node.log.read_text())), 3)
+
+    @contextlib.contextmanager
+    def before_a_stop(self, node: Ledger):
+        """Stops RocksDB after the body. Its writes may then still be in the adapter's batch."""
+        Path("scarce").touch()
+        (hold := Path("hold")).touch()
+        with ThreadPoolExecutor() as pool:
+            pool.submit(until, lambda: run(f"rguard-member {node.address} snapshot {node.id}") and not hold.exists())
+            try:
+                until(Path("held").exists)
+                yield
+                Path("once").touch()
+            finally:
+                hold.unlink()
+        self.assertFalse(Path("once").exists())
+        Path("held").rmdir()
+
+    def test_queries_see_the_writes_that_a_stopped_database_has_not_taken(self) -> None:
+        """No further write comes, which would have the database opened anew."""
+        keys, draw = ["".join(letters) for letters in itertools.product("abcd", repeat=2)], random.Random(1)
+
+        def ask(kind: str, verbs: list[str], count: int) -> None:
+            line, expected = kind, ["OK"]
+            for verb in draw.choices(verbs, k=count):
+                family, (a, b) = draw.randrange(len(model)), draw.choices(keys + ["-"] * 9 * (kind == "R"), k=2)
+                line += f" {verb} {family} {a} {b}"
+                expected += take_step(model[family], verb, family, a, b)
+            self.assertEqual(node.send(line).split(), expected, line)
+
+        writes, reads = ["put"] * 5 + ["erase", "erase", "cut"], ["get", "scan", "back", "two"]
+        restart = r"state at entry \d+ is kept"
+        for families, env in (1, {}), (3, {}), (1, {"QUOTA": "1"}):
+            node = self.with_held_syncs(QuietLedger, FAMILIES=str(families), HASTE="1", **env)
+            model: list[dict[str, str]] = [{} for _ in range(families)]
+            node.answer("R")
+            ask("W", ["put"], 30 * families)
+            with self.before_a_stop(node):
+                for _ in range(4):
+                    ask("W", writes, 4)
+            # After a lack of quota, any write restarts the node.
+            if not env:
+                ask("W", writes, 8 * families)
+            for _ in range(10):
+                ask("R", reads, 12)
+            self.assertNotRegex(node.log.read_text(), restart)
+            until(lambda: node.answer("W") == "" and re.search(restart, node.log.read_text()), "the restart")
+            ask("R", reads, 50)
+            node.kill()
+
+    def test_a_query_of_a_stopped_database_has_the_time_of_the_last_write(self) -> None:
+        node = self.with_held_syncs(QuietLedger, FAMILIES="1", HASTE="1", TIME_VERSION="1")
+        node.answer("W put 0 a 1")
+        with self.before_a_stop(node):
+            written = int(node.answer("V time 0 - -"))
+        self.assertGreaterEqual(int(node.answer("R time 0 - -")), written)
 
     def test_a_new_node_neither_warns_nor_keeps_a_copy(self) -> None:
         """The last node finds the blank database that the one before it has left."""

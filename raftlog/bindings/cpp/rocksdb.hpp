@@ -84,7 +84,7 @@ class Store
 
     /* Makes a linearizable read by rguard_query(): calls @body with a Reader, on this thread. @body may
      * run again, and must then replace its first answer. If it crashes, all members refuse the bytes of
-     * @request for a while. It waits while RocksDB takes no writes, if it would miss one. */
+     * @request for a while. */
     template <typename Body>
     int query(rguard_service *service, std::string_view request, uint32_t timeout_ms,
               Body body) const
@@ -93,37 +93,17 @@ class Store
         const auto call = [](void *user, const void *, size_t) {
             return (*static_cast<decltype(run) *>(user))();
         };
-        using namespace std::chrono;
-        const auto deadline = steady_clock::now() + milliseconds(timeout_ms);
-        for (;;) {
-            const int rv =
-                rguard_query(service, request.data(), request.size(), timeout_ms, call, &run);
-            if (rv != RGUARD_ENOTNOW) {
-                return rv;
-            }
-            std::this_thread::sleep_for(milliseconds(10));
-            const auto left = duration_cast<milliseconds>(deadline - steady_clock::now()).count();
-            if (timeout_ms != 0 && left <= 0) {
-                return -ETIMEDOUT;
-            }
-            timeout_ms = timeout_ms != 0 ? uint32_t(left) : 0;
-        }
+        return rguard_query(service, request.data(), request.size(), timeout_ms, call, &run);
     }
 
     /* Calls @body with a Reader of this member's state. Use it only where the library lets a program
-     * read: in check(), in metrics(), or in the callback of a query, which must return the result.
-     * That is RGUARD_ENOTNOW while RocksDB takes no writes, if @body would miss one. It then sets errno
-     * to -RGUARD_ENOTNOW, from which the test library learns that a check() could not read. */
+     * read: in check(), in metrics(), or in the callback of a query, which must return the result. */
     template <typename Body>
     int read(Body body) const
     {
         static_assert(std::is_void_v<decltype(body(std::declval<Reader &>()))>,
                       "the body of a read returns nothing");
-        const int rv = inner.read(body);
-        if (rv == RGUARD_ENOTNOW) {
-            errno = -rv;
-        }
-        return rv;
+        return inner.read(body);
     }
 
     /* Begins a full compaction of this member's database, which frees the space of all erased data, and

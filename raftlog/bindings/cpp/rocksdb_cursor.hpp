@@ -19,7 +19,7 @@ struct Source
 {
     Writer &database;
     rocksdb::ReadOptions reading = read_options();
-    /* A command has changes for each family, and a query has none. */
+    /* A command has changes for each family, and a query has none unless RocksDB refuses writes. */
     std::vector<Changes> changes;
     Moment now = 0;
     int error = 0;
@@ -69,11 +69,11 @@ struct Source
         return true;
     }
 
-    /* Lets a command see the earlier commits of @key, or of any keys if that is null. A query's snapshot has
-     * them already. */
+    /* Lets a command see the earlier commits of @key, or of any keys if that is null. A query has a snapshot,
+     * and sees them already. */
     void before_read(const std::string_view *key)
     {
-        if (!changes.empty()) {
+        if (reading.snapshot == nullptr) {
             check(catching([&] { database.before_read(key); }));
         }
     }

@@ -14,6 +14,7 @@
 #include <raftguard/rocksdb_import.hpp>
 #include <raftguard/rocksdb_monitor.hpp>
 #include <raftguard/rocksdb_patience.hpp>
+#include <raftguard/rocksdb_unwritten.hpp>
 
 #include <rocksdb/snapshot.h>
 
@@ -312,11 +313,17 @@ struct Engine
         return catching([&] {
             /* RocksDB would go on serving a memtable that its flush has found corrupt. */
             check(view->background_error == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0);
-            opened().write();
+            const int refusal = catching([&] { opened().write(); });
+            check(is_shortage(refusal) ? 0 : refusal);
             const FlushedStates::Pin pin = setup.is_garbage ? states->pin_newest() : nullptr;
             rocksdb::ManagedSnapshot moment(database->db.get());
             Reader reader(*database);
             reader.reading.snapshot = moment.snapshot();
+            std::optional<Unwritten> unwritten;
+            /* RocksDB may stay stopped until it is opened anew, and only an entry brings that about. */
+            if (refusal != 0) {
+                reader.time = unwritten.emplace(static_cast<Source &>(reader)).time_ms;
+            }
             Scope scope(reader);
             body(reader);
             check(reader.error);
