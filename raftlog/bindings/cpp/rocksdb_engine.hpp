@@ -58,7 +58,7 @@ struct Engine
     std::atomic<bool> is_read_only = false;
     mutable std::shared_mutex reopening;
     /* This runs while RocksDB refuses writes without a reason, and its count of errors stays as seen. */
-    std::optional<Patience> patience;
+    std::unique_ptr<Patience> patience;
     uint64_t seen_space_errors = 0;
 
     static Engine &of(void *user)
@@ -220,7 +220,7 @@ struct Engine
             return false;
         }
         if (!patience) {
-            patience.emplace(folder);
+            patience = std::make_unique<Patience>(folder);
         }
         return patience->is_over();
     }

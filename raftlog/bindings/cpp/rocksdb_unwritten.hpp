@@ -16,7 +16,7 @@ class Unwritten : rocksdb::WriteBatch::Handler
     Source &query;
     /* The query's changes point into this copy of the writer's batch. */
     rocksdb::WriteBatch batch;
-    std::optional<rocksdb::ManagedSnapshot> stored;
+    std::unique_ptr<rocksdb::ManagedSnapshot> stored;
 
   public:
     int64_t time_ms = 0;
@@ -27,7 +27,7 @@ class Unwritten : rocksdb::WriteBatch::Handler
         Writer &database = query.database;
         database.show_batch([&](const rocksdb::WriteBatch &refused) {
             batch = refused;
-            stored.emplace(database.db.get());
+            stored = std::make_unique<rocksdb::ManagedSnapshot>(database.db.get());
             time_ms = database.record.time_ms;
         });
         query.reading.snapshot = stored->snapshot();
