@@ -14,6 +14,7 @@
 #include <raftguard/rocksdb_import.hpp>
 #include <raftguard/rocksdb_monitor.hpp>
 #include <raftguard/rocksdb_patience.hpp>
+#include <raftguard/rocksdb_unwritten.hpp>
 
 #include <rocksdb/snapshot.h>
 
@@ -57,7 +58,7 @@ struct Engine
     std::atomic<bool> is_read_only = false;
     mutable std::shared_mutex reopening;
     /* This runs while RocksDB refuses writes without a reason, and its count of errors stays as seen. */
-    std::optional<Patience> patience;
+    std::unique_ptr<Patience> patience;
     uint64_t seen_space_errors = 0;
 
     static Engine &of(void *user)
@@ -95,7 +96,10 @@ struct Engine
             return of(user).in_folder([&] { of(user).load(what->dir); });
         };
         callbacks.durable = [](void *user, rguard_mark *mark) {
-            return of(user).in_folder([&] { *mark = of(user).durable(); });
+            return of(user).in_folder([&] {
+                *mark = of(user).durable();
+                check(of(user).is_empty() ? RGUARD_EEMPTY : 0);
+            });
         };
         callbacks.metrics = [](void *user, char *buf, size_t cap) {
             std::string text;
@@ -216,7 +220,7 @@ struct Engine
             return false;
         }
         if (!patience) {
-            patience.emplace(folder);
+            patience = std::make_unique<Patience>(folder);
         }
         return patience->is_over();
     }
@@ -309,11 +313,17 @@ struct Engine
         return catching([&] {
             /* RocksDB would go on serving a memtable that its flush has found corrupt. */
             check(view->background_error == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0);
-            opened().write();
+            const int refusal = catching([&] { opened().write(); });
+            check(is_shortage(refusal) ? 0 : refusal);
             const FlushedStates::Pin pin = setup.is_garbage ? states->pin_newest() : nullptr;
             rocksdb::ManagedSnapshot moment(database->db.get());
             Reader reader(*database);
             reader.reading.snapshot = moment.snapshot();
+            std::optional<Unwritten> unwritten;
+            /* RocksDB may stay stopped until it is opened anew, and only an entry brings that about. */
+            if (refusal != 0) {
+                reader.time = unwritten.emplace(static_cast<Source &>(reader)).time_ms;
+            }
             Scope scope(reader);
             body(reader);
             check(reader.error);
@@ -422,7 +432,13 @@ struct Engine
         /* With -ENOTEMPTY a new directory, which has no log to rebuild the database from, keeps it. */
         check(has_file(folder, holds_data) ? -ENOTEMPTY : 0);
         load(nullptr);
-        throw Failure{RGUARD_EEMPTY};
+        return {};
+    }
+
+    /* Tells whether a database is open that has neither a position nor a pair. */
+    bool is_empty() const
+    {
+        return database && database->record.mark.origin == 0 && is_blank(*database);
     }
 
     /* The user may have made the folder, or an earlier release. One of another owner cannot be changed. */
