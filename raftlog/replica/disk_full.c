@@ -443,7 +443,9 @@ bool rguard__disk_full_may_install(rguard_replica *rep, uint64_t len, uint64_t u
         rguard_wal_room(rep->node.wal) < SMALL ? rguard__segment_bytes(&rep->storage) : 0;
     const bool log_takes = !rguard_wal_is_full(rep->node.wal) &&
                            !(rep->full.now && rep->storage.appends_in_flight > 0);
-    if (log_takes && rguard__disk_space(&rep->storage) >= bytes + segment + reserve(rep)) {
+    /* A new segment has the log's reserve in it, so only the notes of the load come on top. */
+    const uint64_t needs = bytes + MAX(segment + 2 * SMALL, reserve(rep));
+    if (log_takes && rguard__disk_space(&rep->storage) >= needs) {
         return true;
     }
     rguard__disk_full_needs_snapshot(rep, bytes);

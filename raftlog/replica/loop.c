@@ -275,6 +275,9 @@ static bool same(const struct fingerprint *a, const struct fingerprint *b)
 
 void rguard__loop_run_wal(rguard_replica *rep)
 {
+    if (rep->node.wal != NULL && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
+        rguard__compaction_watch_log(&rep->storage);
+    }
     if (rep->node.wal != NULL && rguard_wal_process(rep->node.wal) != 0 &&
         rguard__may(&rep->node, RGUARD_MAY_STORE)) {
         rguard__storage_failed(rep, rguard_wal_poisoned(rep->node.wal), "log");

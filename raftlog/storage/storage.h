@@ -49,6 +49,7 @@ struct rguard_compaction
     /* True if a snapshot has found no space since the last one was stored. The log then preallocates
      * nothing while space is short. */
     bool yielded;
+    bool had_spare; /* True if the log had a further segment ready at the last look. */
     /* The last snapshot began when the log ended at @begun_at. The log has to take less than @log_share
      * bytes beside it, unless that is 0. The free space cannot say so later, because what the snapshot has
      * written would count twice. */
@@ -526,6 +527,8 @@ void rguard__compaction_forget(struct rguard_storage *st);
 void rguard__compaction_stored(struct rguard_storage *st);
 /* Keeps the log from preparing its next segment, if a snapshot needs that space. */
 void rguard__compaction_protect(struct rguard_storage *st);
+/* Does so if the log has just begun its last segment, since it may fill that between two ticks. Call it at each step. */
+void rguard__compaction_watch_log(struct rguard_storage *st);
 /* Notes how much disk space the log may take while the snapshot that now begins is stored. */
 void rguard__compaction_begins(struct rguard_storage *st);
 /* Notes that this attempt has ended, with or without success. */
