@@ -310,7 +310,7 @@ static bool may_stay_out(const struct phase *p, struct node *n, vtime since)
     }
     bool may = limit_keeps_out(n);
     FOR_EACH_NODE (x, p->w) {
-        may = may || (!lasting_can_spare(x) && lack(p, x, since) != NULL && limit_keeps_wrong(x));
+        may = may || (!lasting_can_spare(x) && lack(p, x, since) != NULL && limit_keeps_out(x));
     }
     return may;
 }
