@@ -40,6 +40,7 @@ struct told
 struct evidence
 {
     uint64_t written; /* The completed writes to the log end at this entry. */
+    uint64_t lsn;     /* The newest of them begins at this offset. */
     uint64_t first;   /* After the last event the log began at this entry, */
     uint32_t voters;  /* the node knew this bit set of voters, */
     uint64_t led;     /* and it had last led this term. */
@@ -101,10 +102,12 @@ void rules_disk(struct node *n, const struct sim_event *e)
         return;
     }
     memcpy(&h, e->buf, sizeof h);
-    /* A repair writes old batches again, so only a batch that cuts the log can move its end back. */
+    struct evidence *ev = &evidence[n->id];
+    /* A repair writes old batches again, so only a new batch that cuts the log can move its end back. */
     if (h.magic == WAL_BATCH_MAGIC && changes_the_log(&h)) {
-        uint64_t *written = &evidence[n->id].written;
-        *written = h.type == WAL_DATA ? MAX(*written, h.tail_index) : h.tail_index;
+        const bool cuts = h.type != WAL_DATA && h.lsn >= ev->lsn;
+        ev->written = cuts ? h.tail_index : MAX(ev->written, h.tail_index);
+        ev->lsn = MAX(ev->lsn, h.lsn);
     }
 }
 

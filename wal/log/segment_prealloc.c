@@ -232,6 +232,7 @@ static int work(void *user)
             break;
         case WAL_SPARE_DISCARD:
             discard(f);
+            (void)f->disk->ops->sync_dir(f->disk); /* Only that may free the space. */
             break;
         case WAL_SPARE_NONE:
         case WAL_SPARE_READY:
