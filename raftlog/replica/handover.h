@@ -10,16 +10,16 @@
 #include "raftlog/node/node.h"
 
 enum rguard_handover_reason {
-    RGUARD_HANDOVER_OPERATOR,   /* The program has asked for it. */
-    RGUARD_HANDOVER_CLOSE,      /* The program closes the replica. */
-    RGUARD_HANDOVER_FAULT,      /* The state or the storage is damaged, or the process ends. */
-    RGUARD_HANDOVER_REBUILD,    /* The state is about to be computed anew. */
-    RGUARD_HANDOVER_DIVERGED,   /* The state differs from that of the others. */
-    RGUARD_HANDOVER_BLOCKED,    /* An entry blocks this leader, and not the successor. */
-    RGUARD_HANDOVER_NO_STATE,   /* This leader has no state, and has passed its log on. */
-    RGUARD_HANDOVER_IN_DOUBT,   /* This leader's state is in doubt, and not the successor's. */
-    RGUARD_HANDOVER_DISK_FULL,  /* The disk is full, and a majority has space. */
-    RGUARD_HANDOVER_DISK_STALL, /* The disk does not answer, and the others' do. */
+    RGUARD_HANDOVER_OPERATOR,      /* The program has asked for it. */
+    RGUARD_HANDOVER_CLOSE,         /* The program closes the replica. */
+    RGUARD_HANDOVER_FAULT,         /* The state or the storage is damaged, or the process ends. */
+    RGUARD_HANDOVER_REBUILD,       /* The state is about to be computed anew. */
+    RGUARD_HANDOVER_DIVERGED,      /* The state differs from that of the others. */
+    RGUARD_HANDOVER_BLOCKED,       /* An entry blocks this leader, and not the successor. */
+    RGUARD_HANDOVER_NO_STATE,      /* This leader has no state, and has passed its log on. */
+    RGUARD_HANDOVER_IN_DOUBT,      /* This leader's state is in doubt, and not the successor's. */
+    RGUARD_HANDOVER_DISK_FULL,     /* The disk is full, and a majority has space. */
+    RGUARD_HANDOVER_DISK_STALL,    /* The disk does not answer, and the others' do. */
     RGUARD_HANDOVER_NETWORK_STALL, /* No majority answers. */
     RGUARD_HANDOVER_STEPPED_DOWN,  /* libraft has given up the lead, as after a removal. */
     RGUARD_HANDOVER_FAILPOINT,     /* A failpoint has asked for it. */

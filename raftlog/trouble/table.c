@@ -361,7 +361,8 @@ static const struct rguard_trouble rows[] = {
      "the old result, restore the cluster instead. If it is a regression, go back to the "
      "majority's build. If both should compute the same, as on two architectures, its state may be "
      "corrupt: stop it, move {dir} aside, and start it empty." AFTER_A_BUG},
-    {"tie", LASTS, CRITICAL, "The members' states differ, and none has a majority, so they serve nobody.",
+    {"tie", LASTS, CRITICAL,
+     "The members' states differ, and none has a majority, so they serve nobody.",
      "Start the members that are down, or empty ones in their place, so that one state gets a "
      "majority. The others meanwhile rebuild their states once, which may end the tie too."},
     {"repairing", LASTS, WARNING,

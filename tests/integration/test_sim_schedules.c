@@ -134,7 +134,8 @@ TEST(wrong_content)
     found("digest_forgotten", "withheld", SAFETY);
     found("tie_lasts", "tie_refuses", SAFETY);
     found("tie_heals", "tie_rebuilds", LIVENESS);
-    expect(GREEN, "", "--schedule tests/sim/schedules/tie_heals.sched --refuse undecided --seeds 8");
+    expect(GREEN, "",
+           "--schedule tests/sim/schedules/tie_heals.sched --refuse undecided --seeds 8");
     expect(GREEN, LAGS, "--schedule tests/sim/schedules/lagging_voter.sched");
     seeds_pass("later_dispute", GREEN_SEEDS);
     seeds_pass("reload_again", GREEN_SEEDS);

@@ -231,7 +231,8 @@ struct node
     bool was_recovering; /* After its last event the node still lacked data that it had lost. */
     uint64_t build;   /* The present process runs this build. Only 0 gives the model's results. */
     bool always_errs; /* The node applies every entry wrongly until the faults end. */
-    bool has_always_erred; /* It did so until the faults ended, and has not been restarted for that. */
+    bool
+        has_always_erred; /* It did so until the faults ended, and has not been restarted for that. */
     /* After its last event the node was marked as diverged at this entry, or 0. */
     uint64_t diverged_at;
     bool on_probation;      /* It has been rolled back, and no peer has agreed with it since. */
@@ -294,11 +295,11 @@ struct node
     bool has_led;                  /* The node has led since its last start. */
     vtime leads_since;             /* It has last been elected at this time. */
     uint64_t backlog_when_elected; /* It then had yet to apply so many committed entries. */
-    uint64_t skipped_to;  /* This is the index of the last snapshot that the node has loaded. */
-    uint64_t wrong_since; /* The state has been wrong since this entry; 0 means it is right. */
-    vtime wrong_from;     /* A majority has been able to see the error since this time, or 0. */
+    uint64_t skipped_to;    /* This is the index of the last snapshot that the node has loaded. */
+    uint64_t wrong_since;   /* The state has been wrong since this entry; 0 means it is right. */
+    vtime wrong_from;       /* A majority has been able to see the error since this time, or 0. */
     vtime contradicted_for; /* A right voter has been able to show the error for this long. */
-    vtime wrong_at;       /* The state became wrong at this time. */
+    vtime wrong_at;         /* The state became wrong at this time. */
     /* This lists the node's digests since a wrong result was first injected anywhere. */
     struct digest_seen *digests;
     size_t n_digests, digests_capacity;

@@ -52,8 +52,7 @@ const char *rguard__doubt_awaits(const rguard_replica *rep)
 
 bool rguard__state_is_in_doubt(const rguard_replica *rep)
 {
-    return rguard__is_contested(&rep->peers) ||
-           rguard__durable_is_in_doubt(&rep->apply);
+    return rguard__is_contested(&rep->peers) || rguard__durable_is_in_doubt(&rep->apply);
 }
 
 bool rguard__state_answers_nobody(const rguard_replica *rep)
@@ -77,7 +76,8 @@ void rguard__give_way_in_doubt(rguard_replica *rep)
         return;
     }
     /* The successor may be a party to the same tie, and has yet to say so. */
-    if (rep->peers.tie.index != 0 && rguard__now(&rep->node) - rep->peers.tie.began_ms < rep->node.opt.election_ms / 2) {
+    if (rep->peers.tie.index != 0 &&
+        rguard__now(&rep->node) - rep->peers.tie.began_ms < rep->node.opt.election_ms / 2) {
         return;
     }
     const uint64_t next = rguard__ready_successor(&rep->peers);

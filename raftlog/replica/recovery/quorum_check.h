@@ -52,7 +52,8 @@ bool rguard__some_peer_is_ready(rguard_replica *rep);
 /* Tells the other voters that this replica waits for its turn to rebuild a state in doubt. Returns true if the rebuild
  * is to begin now, which needs @is_ready. With @hurries it may be spared the wait for those that come first.
  * Call it at every tick, and zero @w when the wait is given up. */
-bool rguard__await_turn(rguard_replica *rep, struct rguard_turn_wait *w, bool is_ready, bool hurries);
+bool rguard__await_turn(rguard_replica *rep, struct rguard_turn_wait *w, bool is_ready,
+                        bool hurries);
 /* Tells them that this replica takes its turn. Call it at every tick until the new state is loaded. */
 void rguard__rebuild_announce(rguard_replica *rep);
 /* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no request. */

@@ -29,7 +29,7 @@ enum rguard_snapshot_reason {
     RGUARD_SNAPSHOT_PEER_WAITS,  /* A member needs a snapshot, and none is fit to be sent. */
     RGUARD_SNAPSHOT_PLANNED,     /* This is the entry at which a digest can be confirmed. */
     RGUARD_SNAPSHOT_CRASHED,     /* The last attempt has ended the process. */
-    RGUARD_SNAPSHOT_TIE,          /* The state is in a tie, and is about to be rebuilt. */
+    RGUARD_SNAPSHOT_TIE,         /* The state is in a tie, and is about to be rebuilt. */
     RGUARD_SNAPSHOT_REASONS
 };
 
