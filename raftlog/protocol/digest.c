@@ -121,7 +121,11 @@ static void note_dispute(struct rguard_peers *ps, struct rguard_digest_reply hea
         return;
     }
     if (own->digest == heard.digest) {
+        struct rguard_peer_state *c = rguard__peer_state(ps, heard.peer);
         a->shared_at = MAX(a->shared_at, heard.index);
+        if (c != NULL) {
+            c->shared_at = MAX(c->shared_at, heard.index);
+        }
     } else {
         if (a->disputer != 0 && a->disputer != heard.peer && a->disputed.index == own->index) {
             a->disputed_twice = own->index;
@@ -172,6 +176,8 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
     if (c != NULL && c->handshake.build != ps->node->build && !RGUARD_TEST_OFF("other_build")) {
         heard->other_build = c->handshake.build;
     }
+    heard->has_copies =
+        c != NULL && c->handshake.has_copies && !RGUARD_TEST_OFF("copy_is_no_witness");
     note_dispute(ps, *heard);
     return true;
 }

@@ -18,16 +18,20 @@ struct rguard_tally rguard__tally(const struct rguard_digest_replies *all, uint6
     for (const struct rguard_digest_reply *r = all->each; r < end; r++) {
         const bool differs = r->known && r->digest != own;
         unsigned alike = 0, of_other_builds = 0;
+        bool are_copies = false;
         rguard__tally_add(&t, *r, own);
         for (const struct rguard_digest_reply *s = r; differs && s < end; s++) {
             const bool is_alike = s->known && s->digest == r->digest;
             alike += is_alike;
             of_other_builds += is_alike && s->other_build != 0;
+            are_copies |= is_alike && s->has_copies;
         }
         if (alike > t.rivals) {
             t.rivals = alike;
             t.rival = r->digest;
-            t.other_build = of_other_builds == alike ? r->other_build : 0;
+            t.other_build = of_other_builds == alike ? r->other_build
+                            : are_copies             ? RGUARD_COPIED_STATE
+                                                     : 0;
         }
     }
     return t;

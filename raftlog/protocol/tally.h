@@ -6,6 +6,9 @@
 
 #include "raftlog/node/channel.h"
 
+/* A majority of copies is no more evidence than one of another build, so it stands for such a build. */
+#define RGUARD_COPIED_STATE (UINT64_MAX - 1)
+
 /* A peer's reply to a digest query. */
 struct rguard_digest_reply
 {
@@ -13,6 +16,8 @@ struct rguard_digest_reply
     bool known; /* False if the peer no longer remembers its digest at that index. */
     /* This is the peer's build if that is known to differ from this replica's, and otherwise 0. */
     uint64_t other_build;
+    bool
+        has_copies; /* True if other peers may have this digest only as copies of this peer's state. */
 };
 
 /* The list holds one reply for each peer that is to be counted. */
@@ -29,7 +34,8 @@ struct rguard_tally
     /* The most common of the other digests is @rival, and @rivals replies have it. */
     unsigned rivals;
     uint64_t rival;
-    /* If all those replies come from other builds, this is one of the builds. Otherwise it is 0. */
+    /* If all those replies come from other builds, this is one of the builds. If they may be copies of one
+     * state, it is RGUARD_COPIED_STATE. Otherwise it is 0. */
     uint64_t other_build;
 };
 

@@ -361,6 +361,13 @@ static const struct rguard_trouble rows[] = {
      "the old result, restore the cluster instead. If it is a regression, go back to the "
      "majority's build. If both should compute the same, as on two architectures, its state may be "
      "corrupt: stop it, move {dir} aside, and start it empty." AFTER_A_BUG},
+    {"copied_majority", LASTS, CRITICAL,
+     "The member's state differs from that of a majority which one member has filled unconfirmed.",
+     "It has computed its state twice, and keeps its files. Decide which state is right. If it is "
+     "the majority's, stop the member, move {dir} aside, and start it empty. If it is the "
+     "member's, "
+     "stop all nodes, and make a new cluster of it:\n"
+     "  rguard-recover {dir} --new-cluster --accept-data-loss"},
     {"tie", LASTS, CRITICAL,
      "The members' states differ, and none has a majority, so they serve nobody.",
      "Start the members that are down, or empty ones in their place, so that one state gets a "

@@ -9,9 +9,9 @@ from status import status
 
 
 class TieTest(AccountTest):
-    def two_of_three(self):
+    def two_of_three(self, off=""):
         """Returns the members by their ids, of which the last is down."""
-        first, second, away = sorted(self.found(), key=lambda node: node.id)
+        first, second, away = sorted(self.found(off=off), key=lambda node: node.id)
         self.deposits(first, 3)
         self.cluster.change("snapshot")
         away.stop()
@@ -82,6 +82,24 @@ class InMemory(TieTest):
         until(lambda: "tie" in old.troubles() & fixed.troubles(), "the tie")
         self.cluster.change(f"remove {old.id}")
         self.assertEqual(fixed.balance() % 1000, BONUS)
+
+
+class Copies(TieTest):
+    def test_a_member_that_was_away_keeps_its_files_against_the_last_source_and_its_copy(self):
+        def keeps_them(off):
+            source, blocked, away = self.two_of_three(off)
+            self.cluster.lead(source)
+            Path(f"trap-{blocked.process.pid}").touch()
+            self.slip(source)
+            until(lambda: blocked.events("filled"), "the copy")
+            self.cluster.start(away)
+            steps = until(lambda: {event["step"] for event in away.events("outvoted")} - {"reload"}, "a step")
+            if steps == {"wait"}:
+                self.assertIn("copied_majority", away.troubles())
+                self.assertFalse(away.is_ready() or away.files("quarantine-*"))
+            self.cluster.kill()
+            return steps == {"wait"}
+        self.only_with("copy_is_no_witness", keeps_them)
 
 
 class OnRocksDB(TieTest):

@@ -52,9 +52,9 @@ TEST(test_only_a_majority_without_this_build_is_of_another_build)
 {
     for (uint64_t builds = 0; builds < 8; builds++) {
         const struct rguard_digest_replies all = {.n = 3,
-                                                  .each = {{1, 7, B, true, builds & 1},
-                                                           {2, 7, B, true, builds & 2},
-                                                           {3, 7, C, true, builds & 4}}};
+                                                  .each = {{1, 7, B, true, builds & 1, false},
+                                                           {2, 7, B, true, builds & 2, false},
+                                                           {3, 7, C, true, builds & 4, false}}};
         assert_int_equal(rguard__tally(&all, OWN).other_build != 0, (builds & 3) == 3);
     }
 }

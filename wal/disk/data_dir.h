@@ -100,6 +100,9 @@
  * replica has rebuilt its state for that (raftlog/replica/recovery/tie.c). */
 #define RGUARD_MARKER_TIED    "tied"
 #define RGUARD_MARKER_REBUILT "rebuilt"
+/* "shared-<index>" says that the state at this index has left this replica unconfirmed
+ * (raftlog/replica/snapshot/unconfirmed.c). */
+#define RGUARD_MARKER_SHARED "shared"
 /* "withheld-<index>" says that no peer has confirmed the state in the snapshot at this index, so
  * that snapshot is sent to nobody. */
 #define RGUARD_MARKER_WITHHELD "withheld"
@@ -155,7 +158,7 @@
 #define RGUARD_MARKER_REPLACED "replaced"
 #define RGUARD_MARKER_RESUMED  "resumed"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 29u
+#define RGUARD_MARKERS 30u
 
 /* ---- temporary files ---- */
 

@@ -262,6 +262,7 @@ void rguard__divergence_tick(rguard_replica *rep)
     rguard__confirmation_tick(&rep->peers);
     rguard__bad_snapshot_tick(rep);
     rguard__dispute_pause_review(rep);
+    rguard__copies_review(rep);
     if (!rguard__may(&rep->node, RGUARD_MAY_BEGIN) || rguard__stores_snapshot(rep->raft)) {
         return;
     }

@@ -8,6 +8,8 @@
  * rebuilds its state, gets the same digest, and waits. When node 2 has the fix, node 1 goes on, and node 3 waits.
  * If node 2 keeps a database or a snapshot with the old result, node 1 waits on.
  *
+ * The same holds if the majority may consist of one state and its copies (snapshot/unconfirmed.c).
+ *
  * Invariant: while divergence.other_build is set, the replica's state reaches no client and no peer. */
 #ifndef RGUARD_RAFTLOG_REPLICA_OTHER_BUILD_H
 #define RGUARD_RAFTLOG_REPLICA_OTHER_BUILD_H

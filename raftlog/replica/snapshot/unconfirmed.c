@@ -11,9 +11,13 @@
  *     the log may not grow any more        it is stored, but withheld from followers
  *     a party to a tie is to rebuild       it is stored, but withheld, even if a peer confirms it
  *     a member will take it unconfirmed    it counts as confirmed, unless this replica is contradicted or
- *                                          suspect (failed_entry/suspect.h) */
+ *                                          suspect (failed_entry/suspect.h)
+ *
+ * A copy is no witness. So after the last case this replica's handshakes say that it has copies, until every voter has
+ * shown its digest. One that was away and differs then keeps its files, as for another build (recovery/other_build.h). */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
+#include "wal/disk/data_dir.h"
 
 #include <inttypes.h>
 
@@ -124,7 +128,10 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep, bool 
                     "no peer confirms the snapshot at %" PRIu64
                     ", but a member needs it and none contradicts it: it is sent as it is",
                     v->own.index);
-        return RGUARD_SNAPSHOT_TRUST;
+        /* The next process must know it too. */
+        return rguard__marker_make(&rep->node, RGUARD_MARKER_SHARED, v->own.index) == 0
+                   ? RGUARD_SNAPSHOT_TRUST
+                   : RGUARD_SNAPSHOT_DISCARD;
     }
     const bool is_stored = is_last || must_be_stored(rep);
     rguard__say(&rep->node,
@@ -141,6 +148,22 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep, bool 
         rguard__suspect_saves(&rep->suspect, v->own.index);
     }
     return decision;
+}
+
+void rguard__copies_review(rguard_replica *rep)
+{
+    const uint64_t index = rguard__marker(&rep->node, RGUARD_MARKER_SHARED);
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    if (index == 0 || !rguard__may(&rep->node, RGUARD_MAY_STORE)) {
+        return;
+    }
+    unsigned agreed = rguard__conf_votes(members, rep->node.opt.id);
+    FOR_EACH_PEER (c, &rep->peers) {
+        agreed += rguard__conf_votes(members, c->peer) && c->shared_at >= index;
+    }
+    if (agreed >= rguard__conf_voters(members)) {
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_SHARED);
+    }
 }
 
 void rguard__dispute_pause_review(rguard_replica *rep)

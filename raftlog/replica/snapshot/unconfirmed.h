@@ -55,6 +55,8 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep, bool 
 /* Snapshots pause after one was dropped because a peer had another digest. This shortens that pause once the digests
  * agree again, or the log is so long that the next snapshot is kept anyway. Call it at every tick. */
 void rguard__dispute_pause_review(rguard_replica *rep);
+/* Forgets that the state has left unconfirmed, once every voter has shown its digest. Call it at every tick. */
+void rguard__copies_review(rguard_replica *rep);
 /* Asks for a snapshot to replace a withheld one, if a majority has agreed with this replica since. */
 void rguard__withheld_renew(rguard_replica *rep);
 
