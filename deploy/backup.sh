@@ -14,6 +14,10 @@ usage() {
 case $3 in '' | *[!0-9]* | 0* | 1) usage ;; esac
 dir=$1 folder=$2 keep=$3
 
+# The PATH of cron lacks /usr/local/bin, so an installed script takes the tool that was installed with it.
+here=$(dirname "$(realpath "$0")")
+case $here in */share/raftguard) PATH=${here%/share/raftguard}/bin:$PATH ;; esac
+
 # A name begins with a serial number, because the clock may be set back.
 names() {
     find "$folder/" -maxdepth 1 -regextype posix-extended -regex '.*/[0-9]{8}-[0-9TZ-]+\.backup' -printf '%f\n' | sort

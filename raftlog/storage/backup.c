@@ -88,6 +88,13 @@ static bool is_removed(const char *dir, const char *name)
            eaccess(path, F_OK) != 0 && errno == ENOENT;
 }
 
+static bool has_file(const char *dir, const char *name)
+{
+    char path[PATH_MAX];
+    return snprintf(path, sizeof path, "%s/%s", dir, name) < (int)sizeof path &&
+           eaccess(path, F_OK) == 0;
+}
+
 static int fail_as_removed(const char *dir, char *errmsg, size_t cap)
 {
     return rguard__fail(errmsg, cap, -ESTALE,
@@ -360,6 +367,13 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
     }
     if (rguard__half_restored(dir)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EREFUSED, "%s: " RGUARD_HALF_RESTORED, dir);
+    }
+    /* Its commands have no envelopes, and a restore would not make a directory for its program. */
+    if (has_file(dir, RGUARD_FILE_FENCE)) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_EUNSUPPORTED,
+                            "%s: a program for raft_uv has no such backups. Stop the node, and "
+                            "copy its data with: rguard-wal export %s --raft-uv FOLDER",
+                            dir, dir);
     }
     if (how.is_stopped && rguard__member_runs(dir)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ELOCKED,

@@ -178,6 +178,12 @@ class Directories(unittest.TestCase):
         subprocess.run(["tar", "-xzf", "tests/fixtures/raft-uv.tar.gz", "-C", TOP.name], check=True)
         self.assertEqual([self.there_and_back(Path(TOP.name, v)) for v in ("0.15", "0.18", "0.22")], [279, 264, 271])
 
+    def test_a_backup_is_refused_with_the_way_to_a_copy(self):
+        ours, file = closed("storage"), next(NAMES)
+        done = subprocess.run([BIN / "rguard-backup", "save", ours, file], capture_output=True, text=True)
+        self.assertEqual((done.returncode, list(file.parent.glob(f"{file.name}.*")), file.exists()), (1, [], False))
+        self.assertIn(f"rguard-wal export {ours} --raft-uv", done.stderr)
+
     def test_as_a_replica(self):
         folder = closed()
         ours = self.convert("import", folder, "--replica")
