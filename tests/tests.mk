@@ -76,7 +76,7 @@ $(B)/tests/integration/test_private_files: | $(B)/bin/table-node $(call have,roc
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
 $(patsubst %,$(B)/tests/integration/test_%,founding_data existing_data silent_engines): | $(B)/bin/counting-node $(B)/librguard-heap.so
 $(call program,table-node,tests/integration/front_end.c tests/integration/table_engine.c)
-$(patsubst %,$(B)/tests/integration/test_%,interim links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
+$(patsubst %,$(B)/tests/integration/test_%,archive interim links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 $(patsubst %,$(B)/tests/integration/test_%,release remedies lost_writes doubted_database): | $(B)/librguard-heap.so

@@ -21,6 +21,8 @@
 struct rguard_trouble_watch
 {
     uint64_t looked_ms;
+    /* The contact was last recorded at this time, when the entries up to this index were known to be committed. */
+    uint64_t contact_ms, committed;
     struct rguard_watched
     {
         const struct rguard_trouble *row; /* This is NULL while the place is free. */
@@ -38,6 +40,10 @@ typedef void rguard_describer(rguard_replica *replica, struct rguard_status_repl
  * tick. It does not allocate. */
 void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_node *node,
                             rguard_describer *describe, rguard_replica *replica);
+/* Records whether the node is in contact with a quorum, if it is time to. That is so if it @hears one, and has @stored
+ * what was @committed the time before. Call it at every tick. */
+void rguard__contact_watch(struct rguard_trouble_watch *w, const struct rguard_node *node,
+                           bool hears, uint64_t stored, uint64_t committed);
 /* Sets @has, for each row of the table, to whether @replica has that trouble now. */
 void rguard__troubles_now(rguard_describer *describe, rguard_replica *replica,
                           bool has[RGUARD_MAX_TROUBLES]);

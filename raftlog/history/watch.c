@@ -145,6 +145,21 @@ void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_
     }
 }
 
+void rguard__contact_watch(struct rguard_trouble_watch *w, const struct rguard_node *node,
+                           bool hears, uint64_t stored, uint64_t committed)
+{
+    /* The groups of a host share one history, which has room for one contact. */
+    if (!node->owns_recorder) {
+        return;
+    }
+    const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
+    if (now - w->contact_ms >= RGUARD_CONTACT_MS) {
+        rguard__recorder_contact(node->env.recorder, hears && stored >= w->committed);
+        w->contact_ms = now;
+        w->committed = committed;
+    }
+}
+
 static void mark(void *has, const char *code, const char *text)
 {
     size_t n;

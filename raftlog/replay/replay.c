@@ -534,7 +534,7 @@ void rguard__replay_run(struct rguard_apply *ap, rguard_vacancy_check check, voi
 {
     static struct replay r; /* The guard's hooks need it while a try serves. */
     const struct rguard_backup_sink sink = {&r, take_state, take_entry};
-    const struct rguard_backup_observer observer = {&r, note_progress};
+    const struct rguard_backup_observer observer = {.user = &r, .progress = note_progress};
     struct rguard_violation v;
     char why[PATH_MAX + 128];
     if (ap->node->opt.host != NULL && rguard__replay_group() != ap->node->opt.group) {

@@ -18,6 +18,13 @@
 /* The files that a bundle links lie in a folder with the bundle's name and this suffix. */
 #define RGUARD_SUFFIX_LINKED ".linked"
 
+/* The files that the snapshots of an archive link lie beside those, with this prefix. */
+#define RGUARD_PREFIX_SHARED "linked-"
+/* An unfinished file has this text and six random characters after its name. */
+#define RGUARD_INFIX_DRAFT ".part-"
+/* The name of a file in an archive has fewer bytes than this. */
+#define RGUARD_ARCHIVE_NAME_BYTES 64u
+
 /* A bundle begins with the record of the violation that it was made for. */
 struct rguard_bundle_record
 {
@@ -39,13 +46,29 @@ struct rguard_backup_observer
     void *user;
     /* Reports that @done of about @total bytes are "saved", "checked" or "restored" (@verb). */
     void (*progress)(void *user, const char *verb, uint64_t done, uint64_t total);
+    /* Tells the user something about an archive, in one line. This may be NULL. */
+    void (*note)(void *user, const char *text);
+};
+
+/* A choice says which part of an archive is read as a backup. */
+struct rguard_archive_choice
+{
+    uint64_t last_index; /* The part must have this entry, or for 0 the archive's last. */
+    bool is_oldest; /* True for the oldest snapshot that leads there, and false for the newest. */
+    /* A reading sets these, so that a second one need not verify the part before it begins. */
+    bool is_verified;
+    char snapshot[RGUARD_ARCHIVE_NAME_BYTES];
+    uint64_t end;
 };
 
 /* This is a backup or a bundle that is being written or read. Each use begins with a struct that is
- * zero except for what the caller chooses: the first three fields, and for writing the content. */
+ * zero except for what the caller chooses: the first five fields, and for writing the content. */
 struct rguard_backup
 {
     bool is_bundle;
+    /* True for a piece of an archive's log. It has no state, and its info names the entry before it as the snapshot. */
+    bool is_piece;
+    struct rguard_archive_choice choice;
     /* The observer may be NULL. It is given the verb. */
     const struct rguard_backup_observer *observer;
     const char *verb;
@@ -65,7 +88,7 @@ struct rguard_backup
      * whose list ends with a 0 unless it is full. */
     bool is_stopped;
     uint64_t voters[RGUARD_MAX_MEMBERS];
-    /* A bundle that is being written keeps these files of its snapshot beside it, or this is NULL. */
+    /* These files of the snapshot lie beside the file, or this is NULL. A reading sets it only for its sink. */
     const struct rguard_links *links;
     uint64_t linked_bytes; /* So many bytes at the end of the snapshot's data are in such files. */
     const char *path;      /* This is the file that is being read, or NULL. */
@@ -87,7 +110,7 @@ int rguard__backup_put_entry(struct rguard_backup *b, const struct rguard_wal_re
 
 /* A sink receives the content of a backup as it is read and verified: a stream of the snapshot's
  * data, which is empty if there is none, then each log entry. The data is valid only during the
- * call. An error from the sink ends the reading. */
+ * call. An error from the sink ends the reading. A sink that needs no state has NULL for it. */
 struct rguard_backup_sink
 {
     void *user;
@@ -104,6 +127,21 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
 /* Opens @path, reads it like rguard__backup_read(), and fills @b. */
 int rguard__backup_read_file(struct rguard_backup *b, const char *path,
                              const struct rguard_backup_sink *sink, char *errmsg, size_t cap);
+
+/* A filler writes the content of a file. */
+struct rguard_backup_filler
+{
+    int (*fill)(void *user, FILE *file);
+    void *user;
+    bool replaces; /* True if the file may take the place of another. */
+};
+
+/* Has @filler write @file, which gets its name only once it is durable, and has been read back into @again. That is
+ * NULL for a file of another format. */
+int rguard__backup_write(const char *file, const struct rguard_backup_filler *filler,
+                         struct rguard_backup *again);
+/* Returns 0. This is a failpoint, which precedes each change of the names in an archive. */
+int rguard__backup_before_change(void);
 
 /* A backup begins at the newest or at the oldest state from which the node's log goes on. */
 enum rguard_backup_start { RGUARD_FROM_NEWEST, RGUARD_FROM_OLDEST };
@@ -128,6 +166,27 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
 /* Returns the index of the entry that the log entry @e rejects, or 0 if it is no rejection. */
 uint64_t rguard__rejected_by(const struct rguard_wal_record *e);
+
+#define RGUARD_REJECTION_BYTES 32u
+
+/* This list has the rejections of a log. A zeroed one is empty, and its owner frees @each. */
+struct rguard_rejection_list
+{
+    struct rguard_listed_rejection
+    {
+        uint64_t at, index; /* The entry @at rejects the entry @index. */
+        uint8_t data[RGUARD_REJECTION_BYTES];
+    } *each;
+    size_t n, capacity;
+};
+
+/* Adds the entry @e to @all if it is a rejection. Returns 0 or -ENOMEM. */
+int rguard__rejection_list_add(struct rguard_rejection_list *all,
+                               const struct rguard_wal_record *e);
+/* Returns the index of an entry that a snapshot at @snapshot contains although a later one rejects it, or 0. No member
+ * of a restored cluster would have a state without that entry. */
+uint64_t rguard__rejected_in(const struct rguard_rejection_list *all, uint64_t snapshot);
+
 /* Returns the @bytes of a command as one line of printable ASCII, which the caller frees, or NULL. Any other byte
  * becomes \xNN, and so does a backslash. */
 char *rguard__command_text(struct iovec bytes);

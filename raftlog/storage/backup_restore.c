@@ -323,6 +323,7 @@ int rguard_backup_restore(const char *file, const struct rguard_restore *to,
 {
     struct rguard_series s = {.n = 0};
     int rv = rguard__restore_check(to, errmsg, errmsg_cap);
+    s.whole.choice.last_index = rv == 0 ? to->last_index : 0;
     rv = rv != 0 ? rv : rguard__series_open(&s, &file, 1, errmsg, errmsg_cap);
     rv = rv != 0 ? rv : rguard__series_restore(&s, to, info, errmsg, errmsg_cap);
     rguard__series_close(&s);

@@ -14,6 +14,8 @@
 #include "raftlog/storage/backup_series.h"
 
 #include "guard/support/testing.h"
+#include "raftlog/storage/archive.h"
+#include "wal/log/array.h"
 
 #include <raftguard/crc32c.h>
 
@@ -65,25 +67,12 @@ void rguard__series_close(struct rguard_series *s)
     FOR_EACH_PART(p, s)
     {
         free(p->entries);
-        free(p->rejections);
+        free(p->rejections.each);
     }
     free(s->parts);
 }
 
 /* ---- the first reading ----------------------------------------------------------------------- */
-
-static int begin_sums(void *part, const struct rguard_backup *b, rguard_stream *in)
-{
-    struct rguard_series_part *p = part;
-    const uint64_t n = b->info.last_index - b->info.snapshot_index;
-    (void)in;
-    /* The head of a file that is cut short must not cost memory for entries that are not there. */
-    if (n > b->left / RGUARD_BACKUP_ENTRY_OVERHEAD) {
-        return RGUARD_ECHECKSUM;
-    }
-    p->entries = calloc(n + 1, sizeof *p->entries);
-    return p->entries != NULL ? 0 : -ENOMEM;
-}
 
 static struct rguard_entry_sum *sum_at(const struct rguard_series_part *p, uint64_t index)
 {
@@ -94,30 +83,30 @@ static struct rguard_entry_sum *sum_at(const struct rguard_series_part *p, uint6
 static int add_sum(void *part, const struct rguard_wal_record *e)
 {
     struct rguard_series_part *p = part;
-    const uint64_t rejected = rguard__rejected_by(e);
-    *sum_at(p, e->index) = (struct rguard_entry_sum){e->term, rguard_crc32c(0, e->data, e->len)};
-    if (rejected == 0) {
-        return 0;
-    }
-    struct rguard_listed_rejection *grown =
-        reallocarray(p->rejections, p->n_rejections + 1, sizeof *grown);
-    if (grown == NULL) {
+    struct rguard_entry_sum *sums =
+        grow_array(p->entries, p->n_entries, &p->capacity, sizeof *sums);
+    if (sums == NULL) {
         return -ENOMEM;
     }
-    p->rejections = grown;
-    p->rejections[p->n_rejections++] = (struct rguard_listed_rejection){e->index, rejected};
-    return 0;
+    p->entries = sums;
+    sums[p->n_entries++] = (struct rguard_entry_sum){e->term, rguard_crc32c(0, e->data, e->len)};
+    return rguard__rejection_list_add(&p->rejections, e);
 }
 
 static int scan(struct rguard_series *s, struct rguard_series_part *p, const char *file,
                 char *errmsg, size_t cap)
 {
-    const struct rguard_backup_sink sums = {p, begin_sums, add_sum};
+    const struct rguard_backup_sink sums = {.user = p, .entry = add_sum};
     p->backup.observer = s->whole.observer;
     p->backup.verb = "checked";
+    p->backup.choice = s->whole.choice;
+    /* Several files give their earliest snapshot. */
+    if (s->n > 1) {
+        p->backup.choice = (struct rguard_archive_choice){.is_oldest = true};
+    }
     const bool needs_sums = s->n > 1 || (s->marks_rejected && !p->backup.is_bundle);
     const int rv =
-        rguard__backup_read_file(&p->backup, file, needs_sums ? &sums : NULL, errmsg, cap);
+        rguard__backup_read_any(&p->backup, file, needs_sums ? &sums : NULL, errmsg, cap);
     const struct rguard_backup *other = &s->parts[0].backup;
     if (rv == 0 && p->backup.info.cluster != other->info.cluster) {
         return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
@@ -282,13 +271,13 @@ static int check_part(const struct rguard_series *s, const struct rguard_series_
             return disagree(p, used, index, errmsg, cap);
         }
     }
-    for (size_t i = 0; i < p->n_rejections && p->rejections[i].at <= p->upto; i++) {
+    for (size_t i = 0; i < p->rejections.n && p->rejections.each[i].at <= p->upto; i++) {
         /* No member of the new cluster would have a state without that entry. */
-        if (p->rejections[i].index <= base) {
+        if (p->rejections.each[i].index <= base) {
             return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
                                 "%s: its snapshot contains entry %" PRIu64
                                 ", which has been rejected since; use an earlier backup",
-                                s->first->backup.path, p->rejections[i].index);
+                                s->first->backup.path, p->rejections.each[i].index);
         }
     }
     return 0;
@@ -363,8 +352,8 @@ static bool is_rejected(const struct rguard_series *s, uint64_t index)
 {
     FOR_EACH_PART(p, s)
     {
-        for (size_t i = 0; i < p->n_rejections && p->rejections[i].at <= p->upto; i++) {
-            if (p->rejections[i].index == index) {
+        for (size_t i = 0; i < p->rejections.n && p->rejections.each[i].at <= p->upto; i++) {
+            if (p->rejections.each[i].index == index) {
                 return true;
             }
         }
@@ -398,9 +387,10 @@ int rguard__series_read(const struct rguard_series *s, const struct rguard_backu
         const struct rguard_backup_sink filter = {&(struct reading){s, p, sink}, pass_state,
                                                   pass_entry};
         struct rguard_backup again = {.is_bundle = p->backup.is_bundle,
+                                      .choice = p->backup.choice,
                                       .observer = verb != NULL ? s->whole.observer : NULL,
                                       .verb = verb};
-        const int rv = rguard__backup_read_file(&again, p->backup.path, &filter, errmsg, cap);
+        const int rv = rguard__backup_read_any(&again, p->backup.path, &filter, errmsg, cap);
         if (rv != 0) {
             return rv;
         }

@@ -7,7 +7,7 @@
  *     member 1                       [snapshot] entries ......
  *     the series  [snapshot] entries ...........................
  *
- * A single backup is a series too. */
+ * A single backup is a series too, and an archive counts as a backup. */
 #ifndef RGUARD_RAFTLOG_BACKUP_SERIES_H
 #define RGUARD_RAFTLOG_BACKUP_SERIES_H
 
@@ -19,21 +19,19 @@ struct rguard_series_part
     struct rguard_backup backup;
     /* The series takes the entries after the part's snapshot from here, up to this index; 0 if it takes none. */
     uint64_t upto;
-    /* These arrays describe each entry, and each rejection among them. They are NULL if nothing needs them. */
+    /* These describe each entry, and each rejection among them. They are empty if nothing needs them. */
     struct rguard_entry_sum
     {
         uint64_t term;
         uint32_t crc;
     } *entries;
-    struct rguard_listed_rejection
-    {
-        uint64_t at, index; /* The entry @at rejects the entry @index. */
-    } *rejections;
-    size_t n_rejections;
+    size_t n_entries, capacity;
+    struct rguard_rejection_list rejections;
 };
 
 /* The caller sets whole.observer, and whole.is_bundle if the last file is a bundle, and zeroes the parts. The series
- * then ends with that bundle, whatever the backups have beyond it. It may set the two flags too. */
+ * then ends with that bundle, whatever the backups have beyond it. It may set the two flags too, and
+ * whole.choice for a series of one archive. */
 struct rguard_series
 {
     /* This describes the series as if it were one file. */

@@ -7,6 +7,7 @@
 #include "guard/support/environment.h"
 #include "guard/support/output.h"
 #include "guard/support/testing.h"
+#include "raftlog/storage/archive.h"
 #include "raftlog/storage/backup_series.h"
 #include "wal/disk/data_dir.h"
 
@@ -262,9 +263,10 @@ int rguard__replay_read(const struct rguard_backup_sink *sink,
                         const struct rguard_backup_observer *observer, char *errmsg, size_t cap)
 {
     const char *file = rguard__replay_file();
-    struct rguard_backup b = {.is_bundle = rguard__replay_has_bundle(), .observer = observer};
+    struct rguard_backup b = {
+        .is_bundle = rguard__replay_has_bundle(), .choice.is_oldest = true, .observer = observer};
     if (b.is_bundle || sink == NULL) {
-        return rguard__backup_read_file(&b, file, sink, errmsg, cap);
+        return rguard__backup_read_any(&b, file, sink, errmsg, cap);
     }
     /* A backup is read twice, since a rejection comes after its command. */
     struct rguard_series s = {.whole = b, .marks_rejected = true};

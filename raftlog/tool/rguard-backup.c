@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-backup saves, checks and restores backups with the functions of backup.h. It overwrites
- * nothing. */
+/* rguard-backup saves, checks and restores backups with the functions of backup.h, and archives with those of
+ * storage/archive.h. It overwrites no backup. */
 #include "guard/tool/json.h"
 #include "raftlog/apply/apply.h"
+#include "raftlog/storage/archive.h"
 #include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/bundle.h"
 
@@ -27,26 +28,35 @@ enum { GO_ON = -1, CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64 };
 
 static const char usage[] =
     "usage: rguard-backup save DIR FILE [--oldest] [--stopped]\n"
+    "       rguard-backup archive DIR FOLDER [--keep N] [--cluster ID]\n"
     "       rguard-backup check FILE...\n"
     "       rguard-backup list FILE\n"
     "       rguard-backup restore FILE... DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
-    "                     [--to-index I | --stopped]\n"
+    "                     [--to-index I | --stopped] [--oldest]\n"
     "       rguard-backup export [BACKUP...] BUNDLE FILE\n"
+    "       rguard-backup metrics FOLDER\n"
     "\n"
     "Several backups of one cluster count as one, if their logs overlap. That has the earliest\n"
-    "snapshot among them, and the most up-to-date log.\n"
+    "snapshot among them, and the most up-to-date log. The FOLDER of an archive is read as a "
+    "FILE.\n"
     "\n"
     "  save        what the node of DIR, running or not, has on its disk, into a new FILE\n"
+    "  archive     adds what is new in DIR to the archive FOLDER, and fails unless that is "
+    "current\n"
     "  check       reads all of FILE, a backup or a bundle, and says which --to-index it allows\n"
     "  list        prints the commands and rejections in FILE, each with its index\n"
     "  restore     makes DIR, empty or missing, that of member N of a new cluster\n"
     "  export      copies a bundle, with the files that it links, into one new FILE. That begins\n"
     "              at the snapshot of an earlier BACKUP, if one is given\n"
+    "  metrics     prints the date of an archive for Prometheus\n"
+    "  --keep      deletes what is not needed to undo the last N runs that have added entries\n"
     "  --peers     all members of that cluster\n"
     "  --cluster   the member with the lowest id is restored first, and prints the cluster's\n"
-    "              new id. Each of the others is given it here, once\n"
+    "              new id. Each of the others is given it here, once. With archive, it confirms\n"
+    "              that this cluster takes the place of the others in FOLDER\n"
     "  --to-index  the last entry to keep, the same for all members; later commands are left out\n"
-    "  --oldest    begins at the older snapshot, or as early as the node's log allows\n"
+    "  --oldest    save begins as early as the node's log allows. restore begins at an archive's\n"
+    "              oldest snapshot that leads to the last entry, instead of its newest\n"
     "  --stopped   save refuses a node that runs. restore needs such backups of a majority of\n"
     "              the voters, and so has every acknowledged write\n"
     "  --json      prints JSON\n"
@@ -59,6 +69,7 @@ struct args
     struct rguard_restore to;
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     struct rguard_saving_options how;
+    uint64_t keep;
     bool json;
 };
 
@@ -110,6 +121,12 @@ static void end_progress(struct progress *p)
     p->shown = false;
 }
 
+static void show_note(void *progress, const char *text)
+{
+    end_progress(progress);
+    (void)fprintf(stderr, "rguard-backup: %s\n", text);
+}
+
 /* Prints what a bundle has beyond a backup. */
 static void show_record(const struct rguard_bundle_record *r)
 {
@@ -120,12 +137,6 @@ static void show_record(const struct rguard_bundle_record *r)
         (void)printf(", of group %" PRIu64, r->group);
     }
     (void)printf(": %s\n", text);
-}
-
-static int skip_state(void *args, const struct rguard_backup *b, rguard_stream *in)
-{
-    (void)args, (void)b, (void)in;
-    return 0;
 }
 
 /* Prints a line for @e if it is a rejection, or a command for the engine. */
@@ -170,7 +181,18 @@ static int check(const char *file, struct rguard_backup *b, const struct rguard_
     return rguard__backup_read_file(b, file, sink, why, cap);
 }
 
-static void show_json(const struct rguard_backup *b, const char *when, bool with_range)
+static json_object *json_spans(const struct rguard_archive *archive)
+{
+    json_object *spans = json_array();
+    for (uint64_t first = 0, last = 0; rguard__archive_next_span(archive, &first, &last);) {
+        json_append(spans, JSON_OBJECT({"earliest_index", json_uint(first)},
+                                       {"last_index", json_uint(last)}));
+    }
+    return spans;
+}
+
+static void show_json(const struct rguard_backup *b, const char *when, bool with_range,
+                      const struct rguard_archive *archive)
 {
     const struct rguard_backup_info *i = &b->info;
     json_object *all = JSON_OBJECT(
@@ -186,13 +208,23 @@ static void show_json(const struct rguard_backup *b, const char *when, bool with
     if (with_range) {
         JSON_EXTEND(all, {"earliest_index", json_uint(rguard__backup_earliest(i))});
     }
+    if (archive != NULL) {
+        JSON_EXTEND(all, {"spans", json_spans(archive)});
+    }
     if (i->damaged_snapshot != 0) {
         JSON_EXTEND(all, {"damaged_snapshot", json_uint(i->damaged_snapshot)});
     }
     json_print_line(stdout, all);
 }
 
-static void show(const struct rguard_backup *b, bool json, bool with_range)
+static void show_range(uint64_t first, uint64_t last)
+{
+    (void)printf("--to-index may be from %" PRIu64 " to %" PRIu64 "\n", first, last);
+}
+
+/* Describes @b, and the spans of @archive unless that is NULL. */
+static void show(const struct rguard_backup *b, bool json, bool with_range,
+                 const struct rguard_archive *archive)
 {
     const struct rguard_backup_info *i = &b->info;
     char when[64] = "?";
@@ -201,7 +233,7 @@ static void show(const struct rguard_backup *b, bool json, bool with_range)
         (void)strftime(when, sizeof when, "%FT%TZ", tm);
     }
     if (json) {
-        show_json(b, when, with_range);
+        show_json(b, when, with_range, archive);
         return;
     }
     (void)printf("cluster %016" PRIx64 "\nnode %" PRIu64 ", as of %s\nlast term %" PRIu64
@@ -211,9 +243,22 @@ static void show(const struct rguard_backup *b, bool json, bool with_range)
         show_record(&b->record);
     }
     if (with_range) {
-        (void)printf("--to-index may be from %" PRIu64 " to %" PRIu64 "\n",
-                     rguard__backup_earliest(i), i->last_index);
+        show_range(rguard__backup_earliest(i), i->last_index);
     }
+    for (uint64_t first = 0, last = 0;
+         archive != NULL && rguard__archive_next_span(archive, &first, &last);) {
+        show_range(first, last);
+    }
+}
+
+static void show_metrics(const struct rguard_backup_info *i)
+{
+    (void)printf(
+        "# HELP raftguard_archive_time_seconds The archive has the cluster's writes up to this "
+        "time.\n"
+        "# TYPE raftguard_archive_time_seconds gauge\n"
+        "raftguard_archive_time_seconds{archived=\"%016" PRIx64 "\"} %" PRIu64 "\n",
+        i->cluster, i->taken_at);
 }
 
 /* Says which of several files the series is made of. */
@@ -235,7 +280,7 @@ static void show_series(const struct rguard_series *s)
     }
 }
 
-enum command { SAVE, CHECK, LIST, RESTORE, EXPORT, COMMANDS };
+enum command { SAVE, ARCHIVE, CHECK, LIST, RESTORE, EXPORT, METRICS, COMMANDS };
 
 /* Returns the command that the @n arguments in @words name, or COMMANDS. */
 static enum command command_of(int n, char **words)
@@ -245,10 +290,12 @@ static enum command command_of(int n, char **words)
         const char *name;
         int least, most; /* The command takes so many files and directories. */
     } commands[COMMANDS] = {[SAVE] = {"save", 2, 2},
+                            [ARCHIVE] = {"archive", 2, 2},
                             [CHECK] = {"check", 1, INT_MAX},
                             [LIST] = {"list", 1, 1},
                             [RESTORE] = {"restore", 2, INT_MAX},
-                            [EXPORT] = {"export", 2, INT_MAX}};
+                            [EXPORT] = {"export", 2, INT_MAX},
+                            [METRICS] = {"metrics", 1, 1}};
     for (enum command c = 0; n > 0 && c < COMMANDS; c++) {
         if (strcmp(words[0], commands[c].name) == 0) {
             return n - 1 >= commands[c].least && n - 1 <= commands[c].most ? c : COMMANDS;
@@ -260,8 +307,14 @@ static enum command command_of(int n, char **words)
 /* Returns GO_ON if the options in @a suit @command, and otherwise the exit code. */
 static int check_options(const struct args *a, enum command command)
 {
-    if (command != SAVE && a->how.start == RGUARD_FROM_OLDEST) {
-        return misused("--oldest", "only with save DIR FILE");
+    if (command != SAVE && command != RESTORE && a->how.start == RGUARD_FROM_OLDEST) {
+        return misused("--oldest", "only with save and restore");
+    }
+    if (command != ARCHIVE && a->keep != 0) {
+        return misused("--keep", "only with archive DIR FOLDER");
+    }
+    if (command == METRICS && a->json) {
+        return misused("--json", "not with metrics");
     }
     if (command != SAVE && command != RESTORE && a->how.is_stopped) {
         return misused("--stopped", "only with save and restore");
@@ -273,16 +326,17 @@ static int check_options(const struct args *a, enum command command)
         return a->to.id == 0 || a->to.n_peers == 0 ? misused("restore", "needs --id and --peers")
                                                    : GO_ON;
     }
-    if (a->to.id != 0 || a->to.n_peers != 0 || a->to.cluster != 0) {
+    if (a->to.id != 0 || a->to.n_peers != 0 || (a->to.cluster != 0 && command != ARCHIVE)) {
         return misused("--id, --peers, --cluster", "only with restore FILE DIR");
     }
     if (a->to.last_index != 0) {
         return misused("--to-index", "only with restore FILE DIR");
     }
-    return command != COMMANDS ? GO_ON
-                               : misused("usage",
-                                         "save DIR FILE, check FILE..., list FILE, restore FILE... "
-                                         "DIR or export [BACKUP...] BUNDLE FILE");
+    return command != COMMANDS
+               ? GO_ON
+               : misused("usage",
+                         "save DIR FILE, archive DIR FOLDER, check FILE..., list FILE, "
+                         "restore FILE... DIR, export [BACKUP...] BUNDLE FILE or metrics FOLDER");
 }
 
 /* Runs a @command that reads a series. All its @n @paths are files of that, but for the one that it writes. */
@@ -292,6 +346,8 @@ static int run_on_series(struct args *a, enum command command, const char *const
     struct rguard_series s = {.whole = {.is_bundle = command == EXPORT, .observer = b->observer},
                               .marks_rejected = command == EXPORT,
                               .needs_stopped = a->how.is_stopped};
+    s.whole.choice.last_index = a->to.last_index;
+    s.whole.choice.is_oldest = a->how.start == RGUARD_FROM_OLDEST;
     a->to.dir = paths[n - 1];
     int rv = command == RESTORE ? rguard__restore_check(&a->to, why, cap) : 0;
     rv = rv != 0 ? rv : rguard__series_open(&s, paths, command == CHECK ? n : n - 1, why, cap);
@@ -311,16 +367,59 @@ static int run_on_series(struct args *a, enum command command, const char *const
     return rv;
 }
 
+/* Runs a @command that only reads the archive @top. Returns the exit code. */
+static int read_archive(struct args *a, enum command command, const char *top,
+                        struct rguard_backup *b)
+{
+    struct rguard_archive archive = {.observer = b->observer};
+    const struct rguard_backup_sink sink = {.user = a, .entry = list_entry};
+    int rv = rguard__archive_open(&archive, top);
+    if (rv == 0 && command == CHECK) {
+        rv = rguard__archive_check(&archive);
+    }
+    if (rv == 0) {
+        rv = command == LIST ? rguard__archive_list(&archive, &sink)
+                             : rguard__archive_describe(&archive, &b->info);
+    }
+    end_progress(b->observer->user);
+    if (rv == 0 && command == CHECK) {
+        show(b, a->json, false, &archive);
+    } else if (rv == 0 && command == METRICS) {
+        show_metrics(&b->info);
+    }
+    rguard__archive_close(&archive);
+    return rv == 0 ? CODE_DONE : failed(archive.why);
+}
+
+/* Adds to an archive. The observer has shown each failure. Returns the exit code. */
+static int add_to_archive(const struct args *a, const char *dir, const char *top,
+                          struct rguard_backup *b)
+{
+    const struct rguard_archive_options how = {a->keep, a->to.cluster, b->observer};
+    const int rv = rguard__archive_add(dir, top, how, &b->info);
+    end_progress(b->observer->user);
+    if (rv == 0) {
+        show(b, a->json, false, NULL);
+    }
+    return rv == 0 ? CODE_DONE : CODE_FAILED;
+}
+
 /* Runs @command on its @n @paths. Returns the exit code. */
 static int run(struct args *a, enum command command, const char *const *paths, size_t n)
 {
     struct progress progress = {.terminal = isatty(STDERR_FILENO), .next_ms = now_ms() + 1000};
-    const struct rguard_backup_observer observer = {&progress, show_progress};
+    const struct rguard_backup_observer observer = {&progress, show_progress, show_note};
     struct rguard_backup b = {.observer = &observer, .verb = "checked", .info.size = sizeof b.info};
     char why[3 * PATH_MAX];
     int rv;
+    if (command == ARCHIVE) {
+        return add_to_archive(a, paths[0], paths[1], &b);
+    }
+    if (command == METRICS || (n == 1 && rguard__is_archive(paths[0]))) {
+        return read_archive(a, command, paths[0], &b);
+    }
     if (command == LIST) {
-        const struct rguard_backup_sink sink = {a, skip_state, list_entry};
+        const struct rguard_backup_sink sink = {.user = a, .entry = list_entry};
         b.observer = NULL;
         return check(paths[0], &b, &sink, why, sizeof why) == 0 ? CODE_DONE : failed(why);
     }
@@ -344,7 +443,8 @@ static int run(struct args *a, enum command command, const char *const *paths, s
                       " on instead\n",
                       paths[0], b.info.damaged_snapshot, b.info.snapshot_index + 1);
     }
-    show(&b, a->json, !b.is_bundle && (command == CHECK || a->how.start == RGUARD_FROM_OLDEST));
+    const bool is_oldest = command == SAVE && a->how.start == RGUARD_FROM_OLDEST;
+    show(&b, a->json, !b.is_bundle && (command == CHECK || is_oldest), NULL);
     return CODE_DONE;
 }
 
@@ -375,6 +475,9 @@ static int take_option(struct args *a, int c, const char *word)
         case 't':
             a->to.last_index = number(optarg, 10);
             return a->to.last_index != 0 ? GO_ON : misused("--to-index", "not a number from 1 on");
+        case 'k':
+            a->keep = number(optarg, 10);
+            return a->keep >= 2 ? GO_ON : misused("--keep", "not a number from 2 on");
         case 'o':
             a->how.start = RGUARD_FROM_OLDEST;
             return GO_ON;
@@ -409,12 +512,17 @@ static void adjust_limits(void)
 
 int main(int argc, char **argv)
 {
-    static const struct option longs[] = {
-        {"id", required_argument, NULL, 'i'},      {"peers", required_argument, NULL, 'p'},
-        {"cluster", required_argument, NULL, 'c'}, {"to-index", required_argument, NULL, 't'},
-        {"oldest", no_argument, NULL, 'o'},        {"stopped", no_argument, NULL, 's'},
-        {"json", no_argument, NULL, 'j'},          {"help", no_argument, NULL, 'h'},
-        {"version", no_argument, NULL, 'v'},       {NULL, 0, NULL, 0}};
+    static const struct option longs[] = {{"id", required_argument, NULL, 'i'},
+                                          {"peers", required_argument, NULL, 'p'},
+                                          {"cluster", required_argument, NULL, 'c'},
+                                          {"to-index", required_argument, NULL, 't'},
+                                          {"oldest", no_argument, NULL, 'o'},
+                                          {"stopped", no_argument, NULL, 's'},
+                                          {"json", no_argument, NULL, 'j'},
+                                          {"help", no_argument, NULL, 'h'},
+                                          {"version", no_argument, NULL, 'v'},
+                                          {"keep", required_argument, NULL, 'k'},
+                                          {NULL, 0, NULL, 0}};
     struct args a = {.to = {.size = sizeof a.to, .peers = a.peers}};
     int code = GO_ON;
 #ifdef RGUARD_TESTING

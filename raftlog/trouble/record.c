@@ -2,11 +2,14 @@
 /* Encodes and parses the records of the history (record.h). Nothing here allocates. */
 #include "raftlog/trouble/record.h"
 
+#include "wal/disk/data_dir.h"
+
 #include <raftguard/crc32c.h>
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -20,6 +23,8 @@
 #define TOO_LARGE UINT64_C(253402300800000)
 /* The file is read in pieces of this many slots. */
 #define PIECE 16u
+/* The slot of the contact lies at this offset. */
+#define CONTACT_AT ((off_t)RGUARD_RECORDS * RGUARD_SLOT_BYTES)
 
 const char *rguard__record_phase_name(enum rguard_record_phase phase)
 {
@@ -142,4 +147,26 @@ unsigned rguard__records_read(int fd, struct rguard_trouble_record records[RGUAR
         }
     }
     return RGUARD_RECORDS - intact;
+}
+
+void rguard__contact_write(int fd, uint64_t ms)
+{
+    const struct rguard_trouble_record r = {.serial = 1, .time_ms = ms, .code = "contact"};
+    char slot[RGUARD_SLOT_BYTES];
+    rguard__record_to_slot(&r, slot);
+    [[maybe_unused]] const ssize_t written = pwrite(fd, slot, sizeof slot, CONTACT_AT);
+}
+
+bool rguard__contact_read(const char *dir, uint64_t *ms)
+{
+    struct rguard_trouble_record r = {.time_ms = 0};
+    char path[PATH_MAX], slot[RGUARD_SLOT_BYTES] = "";
+    const int len = snprintf(path, sizeof path, "%s/" RGUARD_FILE_HISTORY, dir);
+    const int fd = len < (int)sizeof path ? rguard__records_open(path, O_RDONLY) : -ENAMETOOLONG;
+    const ssize_t bytes = fd >= 0 ? pread(fd, slot, sizeof slot, CONTACT_AT) : 0;
+    if (fd >= 0) {
+        close(fd);
+    }
+    *ms = rguard__record_from_slot(slot, &r) ? r.time_ms : 0;
+    return bytes != 0;
 }

@@ -7,6 +7,9 @@
  * The file has RGUARD_RECORDS slots, in no order. A slot begins with the CRC32C of its other bytes, in
  * eight hexadecimal digits and a blank. The line follows, padded with blanks, and a newline.
  *
+ * A replica that is no group of a host adds one more slot, which is no part of its history. The time of that record
+ * is its last contact with a quorum, by which a backup is dated.
+ *
  * Invariant: a damaged slot costs only its own record. */
 #ifndef RGUARD_RAFTLOG_TROUBLE_RECORD_H
 #define RGUARD_RAFTLOG_TROUBLE_RECORD_H
@@ -18,6 +21,8 @@
 #define RGUARD_RECORD_KINDS 4096u
 /* The text of a record has fewer bytes than this. A longer one is cut. */
 #define RGUARD_RECORD_TEXT 440u
+/* A contact is recorded once in this many ms. */
+#define RGUARD_CONTACT_MS 500u
 
 enum rguard_record_phase {
     RGUARD_RECORD_HAPPENS,
@@ -55,5 +60,11 @@ bool rguard__record_from_slot(const char slot[RGUARD_SLOT_BYTES],
 int rguard__records_open(const char *path, int flags);
 /* Reads the file @fd into @records, which must be zeroed. Returns how many slots are damaged or missing. */
 unsigned rguard__records_read(int fd, struct rguard_trouble_record records[RGUARD_RECORDS]);
+
+/* Stores the time @ms of a contact in the file @fd. A failure leaves an earlier time, or none. */
+void rguard__contact_write(int fd, uint64_t ms);
+/* Sets *@ms to the time of the last contact in the history of @dir, or to 0 if that is not known. Returns false if
+ * the history has no slot for it. */
+bool rguard__contact_read(const char *dir, uint64_t *ms);
 
 #endif

@@ -34,6 +34,10 @@ void rguard__recorder_close(struct rguard_recorder *h);
 void rguard__recorder_add(struct rguard_recorder *h, struct rguard_trouble_record *r,
                           const char *topic);
 
+/* Has the file say that the replica was in contact with a quorum at the present time, or if not @is_in_contact, at
+ * the last such call in any process. */
+void rguard__recorder_contact(struct rguard_recorder *h, bool is_in_contact);
+
 /* Copies the first record after the serial @after to @out. Returns false if there is none. */
 bool rguard__recorder_next(struct rguard_recorder *h, uint64_t after,
                            struct rguard_trouble_record *out);

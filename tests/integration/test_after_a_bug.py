@@ -108,21 +108,21 @@ class Ways(PageTest):
 
 
 class RegularBackups(PageTest):
-    def save(self, node, code=0, pattern="^"):
-        self.shell(f"$TREE/deploy/backup.sh {node.dir} 'the backups' 3", code, pattern)
-
-    def test_the_last_few_are_kept_and_a_gap_is_an_error(self):
+    def test_an_archive_reaches_back_before_the_bug(self):
         node, = self.found(size=1)
-        Path("the backups").mkdir()
-        Path("the backups/monday.backup").touch()
-        for _ in range(5):
+        timer = f"$TREE/deploy/backup.sh {node.dir} 'the archive' 12"
+        self.shell(timer)
+        self.spoil(node)
+        for _ in range(3):
+            self.deposits(node, 200, 60000)
             self.snapshots()
-            self.save(node)
-        self.assertEqual([file.name[:8] for file in sorted(Path("the backups").iterdir())],
-                         ["00000003", "00000004", "00000005", "monday.b"])
-        self.shell("rguard-backup check 'the backups'/0*")
-        for _ in range(4):
-            self.deposits(node, 300, 60000)
-            self.snapshots()
-        self.save(node, 1, r"there is a gap .* would lose the entries \d+ to \d+")
-        self.shell(f"$TREE/deploy/backup.sh {node.dir} 'the backups' 0", 64, "usage")
+            self.shell(timer)
+        self.shell(f"rguard-backup save {node.dir} late --oldest", 0, r"may be from \d\d+ ")
+        self.shell("ln -s 'the archive' early.backup")
+        port = free_port()
+        check = f"bash -c 'exec 3<>/dev/tcp/127.0.0.1/{port}; echo ? >&3; grep -v {2 * BONUS}$ <&3'"
+        self.follow(SEARCH_BY_QUERY, node, 1, r"entry \d+: bonus 1\n", check=check, spare=f"127.0.0.1:{port}")
+        self.cluster.stop()
+        self.follow(SAVE_STOPPED, node)
+        self.restore()
+        self.all_have(BONUS)
