@@ -277,6 +277,14 @@ groups:
           summary: "{{ $labels.instance }} drops log lines or events"
           runbook_url: "docs/operate/monitoring.md#alerts"
 
+      # `rguard-backup metrics` prints this series. The timer runs every ten minutes.
+      - alert: RaftguardArchiveIsLate
+        expr: time() - raftguard_archive_time_seconds > 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive on {{ $labels.instance }} lacks the writes of the last {{ $value | humanizeDuration }}"
+          runbook_url: "docs/operate/backup.md#regular-backups"
+
       - alert: RaftguardNotReady
         expr: raftguard_ready == 0 unless ignoring (standing) raftguard_standing{standing="removed"} == 1
         for: 5m

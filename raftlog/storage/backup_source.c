@@ -257,8 +257,8 @@ static int add_usage(void *usage, const char *name)
     return 0;
 }
 
-/* docs/reference/limits.md gives the first amount. A node that has more still needs room for its next snapshot, as
- * rguard__compaction_needs() counts it. */
+/* The first amount is what docs/reference/limits.md says that a node needs. One that has as much still needs room for
+ * its next snapshot, or it would keep less log (rguard__compaction_needs()). */
 uint64_t rguard__source_reserve(const struct rguard_source *s, const char *path)
 {
     struct stat own, other;
@@ -268,7 +268,7 @@ uint64_t rguard__source_reserve(const struct rguard_source *s, const char *path)
     struct usage used = {.dir = s->dir};
     struct raft_snapshot *newest = rguard__snapshot_before(s->disk, &s->member, UINT64_MAX, false);
     const uint64_t state = newest != NULL ? rguard__snapshot_bytes(newest) : 0;
-    const uint64_t in_all = state / 2 * 9 + (64u << 20), for_next = state / 2 * 3 + (32u << 20);
+    const uint64_t in_all = 3 * state + (24u << 20), for_next = state / 2 * 3 + (32u << 20);
     rguard__snapshot_free(newest);
     (void)s->disk->ops->list(s->disk, add_usage, &used);
     return MAX(in_all - MIN(in_all, used.bytes), for_next);

@@ -22,9 +22,6 @@ class Timer(ClusterTest):
         self.shell(f"rguard-backup restore {words} {node.dir} --id 1 --peers 1={node.address}")
         return node.start().send("?")
 
-    def date(self):
-        return int(self.shell("rguard-backup metrics 'the backups'", 0, r"\nraftguard_archive_time_seconds{").split()[-1])
-
     def test_the_installed_script_needs_no_path(self):
         node = MainNode(self).start()
         self.assertEqual(node.send("5"), "5")
@@ -69,20 +66,21 @@ class Timer(ClusterTest):
         self.assertEqual((self.restored(f"'{first}'"), self.restored("'the backups'")), ("5", "1"))
 
     def test_a_member_without_a_quorum_fails_and_is_dated_by_its_last_contact(self):
-        cluster = RaftCluster(self, kind=MainNode).found()
+        began, cluster = int(time.time()), RaftCluster(self, kind=MainNode).found()
         leader, follower, _ = cluster.roles()
         self.assertEqual(leader.send("5"), "5")
-        for node, folder in (follower, "other"), (leader, "'the backups'"):
+        for node, folder in (follower, "other"), (leader, "own"):
             until(lambda: run(f"rguard-backup archive {node.dir} {folder}")[0] == 0, "a current archive")
         for node in cluster.nodes:
             if node is not leader:
                 node.kill()
         until(lambda: "no_leader" in leader.troubles())
         lost = time.time()
-        until(lambda: "hears no quorum" in run(f"rguard-backup archive {leader.dir} 'the backups'")[1], "a failure")
+        until(lambda: "hears no quorum" in run(f"rguard-backup archive {leader.dir} own")[1], "a failure")
         self.timer(follower, 1, "does not run", "other")
-        self.assertLessEqual(self.date(), lost)
-        self.assertEqual(self.restored("'the backups'"), "5")
+        date = self.shell("rguard-backup metrics own", 0, r"\nraftguard_archive_time_seconds{").split()[-1]
+        self.assertTrue(began <= int(date) <= lost)
+        self.assertEqual(self.restored("own"), "5")
 
     def test_the_node_keeps_its_space(self):
         new_mounts = 0x20000
@@ -93,7 +91,7 @@ class Timer(ClusterTest):
         self.addCleanup(run, "umount --lazy disk")
         self.assertEqual(node.start().send("5"), "5")
         self.timer(node, folder="disk/backups")
-        self.shell("head -c 20M /dev/zero >disk/other")
+        self.shell("head -c 44M /dev/zero >disk/other")
         self.assertEqual(node.send("1"), "6")
         self.timer(node, 1, r"the node needs \d+ MiB free", "disk/backups")
         self.timer(node)

@@ -23,8 +23,8 @@ class Monitor(ClusterTest):
             self.assertRegex(Path(TREE, "docs/operate/monitoring.md").read_text(), f"`{name}[`{{]")
         for file in "alerts.yml", "dashboard.json":
             for name in re.findall(r"raftguard_\w+", Path(TREE, "deploy", file).read_text()):
-                # These need TLS, a peer, the heap, or a service, whose names test_main_monitor.py checks.
-                if not re.search("certificate|credentials|member_udp_ok|heap|_(requests|command|query)_", name):
+                # These need an archive, TLS, a peer, the heap, or a service, which test_main_monitor.py checks.
+                if not re.search("archive|certificate|credentials|member_udp_ok|heap|_(requests|command|query)_", name):
                     self.assertRegex(page, f"\n{name}[ {{]")
 
     def test_recovery(self):

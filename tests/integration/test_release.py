@@ -208,6 +208,14 @@ class Data(Fixtures):
             shutil.rmtree("1/db")
         return node
 
+    def test_an_archive(self):
+        self.unpack("archive")
+        self.shell("rguard-backup check 1", 0, "from 24 to 28\n.* from 40 to 47\n")
+        node = Tables(self)
+        self.shell(f"rguard-backup restore 1 {node.home}/data --id 1 --peers 1={node.peers}")
+        node.start("links_alone").shows(count=43)
+        until(lambda: node.takes("read check"), "good tables")
+
     def test_a_snapshot_whose_files_are_packed(self):
         self.assertRegex(self.tables_go_on("91e05c13-tables", 56, "links_alone", 12).said(), "snapshot at 10,")
 

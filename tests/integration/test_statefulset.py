@@ -194,9 +194,9 @@ class StatefulSet(ClusterTest):
         must(f"nsenter --net --mount --pid --root --target {pods[0].main_pid()} {FOUND}")
         ready()
         leader_says("SET a 1", "+OK")
-        # With TLS and peers, a node has every metric that an alert names, but for certificates, heap and service.
+        # With TLS and peers, a node has every metric of an alert, but for archives, certificates, heap and service.
         alerts = Path(TREE, "deploy/alerts.yml").read_text()
-        names = set(re.findall(r"raftguard_(?!certificate_|heap_|requests_)\w+", alerts))
+        names = set(re.findall(r"raftguard_(?!archive_|certificate_|heap_|requests_)\w+", alerts))
         until(lambda: any(names <= set(re.findall(r"^\w+", pod.get("startupProbe", "/metrics")[1], re.M))
                           for pod in pods))
         until(lambda: any(re.match(rf"-MOVED \d+ rguard-kv-\d.rguard-kv.{NAMESPACE}.svc:7201", pod.ask("GET a"))
