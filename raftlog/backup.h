@@ -20,7 +20,8 @@ struct rguard_backup_info
     /* These ids name the cluster and the node that the backup was taken from. After a restore
      * they name the new cluster and member. */
     uint64_t cluster, node;
-    uint64_t taken_at; /* The backup was taken at this time, in seconds since 1970. */
+    /* The node was last in contact with a quorum at this time, in seconds since 1970. */
+    uint64_t taken_at;
     /* The backup holds a snapshot of the state at this index and term, whose data has this many
      * bytes. All three are 0 if it has no snapshot. */
     uint64_t snapshot_index, snapshot_term, snapshot_bytes;
@@ -37,7 +38,9 @@ struct rguard_backup_info
  * call needs a descriptor for each log segment, and memory for four segments. It returns 0, or:
  *   -EEXIST           @file exists
  *   RGUARD_EREFUSED   the node has no entries, or has lost data and not yet got it back
- *                     (a recovering member, shown as "learner")
+ *                     (a recovering member, shown as "learner"), or is a program for raft_uv
+ *   -ENODATA          @file is written and @info is set, but the node runs without a quorum,
+ *                     for which the call waits 3 s, or no peer has confirmed its snapshot
  *   -ESTALE           the node has removed a snapshot of linked files while it was being read,
  *                     because its disk was full or its state was replaced; call again
  *   an error of rguard_wal_open(), if the directory is corrupt */
@@ -50,7 +53,8 @@ RGUARD_API int rguard_backup_save_oldest(const char *dir, const char *file,
                                          struct rguard_backup_info *info, char *errmsg,
                                          size_t errmsg_cap);
 
-/* Reads all of the backup @file and verifies it. It returns 0, or:
+/* Reads all of the backup @file and verifies it. Here and for a restore, @file may be the folder of
+ * an archive, of which only the files that a restore needs are read. It returns 0, or:
  *   RGUARD_EFOREIGN       the file is not a backup
  *   RGUARD_EUNSUPPORTED   a later release wrote it
  *   RGUARD_ECHECKSUM      it is corrupt or cut short */

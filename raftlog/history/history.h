@@ -23,6 +23,7 @@ struct rguard_trouble_watch
     uint64_t looked_ms;
     /* The contact was last recorded at this time, when the entries up to this index were known to be committed. */
     uint64_t contact_ms, committed;
+    bool hears;
     struct rguard_watched
     {
         const struct rguard_trouble *row; /* This is NULL while the place is free. */

@@ -153,10 +153,11 @@ void rguard__contact_watch(struct rguard_trouble_watch *w, const struct rguard_n
         return;
     }
     const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
-    if (now - w->contact_ms >= RGUARD_CONTACT_MS) {
+    if (now - w->contact_ms >= RGUARD_CONTACT_MS || hears != w->hears) {
         rguard__recorder_contact(node->env.recorder, hears && stored >= w->committed);
         w->contact_ms = now;
         w->committed = committed;
+        w->hears = hears;
     }
 }
 

@@ -5,7 +5,8 @@
  *     snapshot-INDEX   a snapshot without entries. The name ends in -unconfirmed if no peer had confirmed it
  *     linked-HASH      an immutable file of the engine, which any number of snapshots may link
  *     log-AFTER-LAST   a piece of the log, with committed entries. The name ends in -rejects if it has a rejection
- *     tail             the entries that are not known to be committed, if any. Its date is that of the archive
+ *     tail             the entries that are not known to be committed, if any. It has the date of the archive, and
+ *                      the mitigations
  *     superseded       an empty file, which says that somebody has confirmed another folder
  *
  *     snapshots             S1            S2                 S3
@@ -60,8 +61,9 @@ struct rguard_archive
     struct rguard_log_end committed;
     /* This is the tail if it has that entry or follows it. Otherwise it is stale or premature, and this is NULL. */
     struct rguard_archive_file *tail;
-    size_t n_set_aside;     /* So many files have RGUARD_SUFFIX_DAMAGED. */
-    char why[2 * PATH_MAX]; /* This explains the last error. */
+    struct rguard__mitigations mitigations; /* These are the tail's, whether it joins or not. */
+    size_t n_set_aside;                     /* So many files have RGUARD_SUFFIX_DAMAGED. */
+    char why[2 * PATH_MAX];                 /* This explains the last error. */
 };
 
 #define FOR_EACH_FILE(f, a) \

@@ -211,6 +211,7 @@ static int read_part(struct reading *r, struct rguard_archive_file *base, uint64
     struct rguard_archive *a = r->archive;
     r->at = (struct rguard_log_end){base->info.last_term, base->last};
     r->whole->info = info_of(a, base, end);
+    r->whole->mitigations = a->mitigations;
     r->whole->total = r->whole->crc = 0;
     /* The first piece stands for the empty state. */
     int rv = base->last != 0 ? read_file(r, base) : 0;

@@ -92,6 +92,9 @@ int rguard__archive_write_log(const struct rguard_archive_writer *w, enum rguard
         last > after.index ? rguard__source_term(w->from, last) : after.term, last};
     struct writing c = {.from = w->from, .out = backup_of(w, after, end)};
     c.out.is_piece = true;
+    if (kind == RGUARD_ARCHIVE_TAIL) {
+        c.out.mitigations = w->from->mitigations;
+    }
     c.out.total = rguard__source_bytes(w->from, &c.out.info);
     const struct rguard_backup_filler filler = {fill, &c, kind == RGUARD_ARCHIVE_TAIL};
     struct rguard_backup again = {.is_piece = true, .observer = c.out.observer};

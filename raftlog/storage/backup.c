@@ -20,7 +20,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
 
 /* This is a backup that is being taken. */
@@ -31,6 +30,7 @@ struct saving
     struct rguard_snapshot_reader reader;
     struct rguard_backup_info info;
     struct rguard_saving_options how;
+    bool is_cut_off, is_unconfirmed;
     uint64_t voters[RGUARD_MAX_MEMBERS];
 };
 
@@ -141,7 +141,7 @@ static int saving_open(struct saving *s, const char *dir, struct rguard_saving_o
 {
     const struct rguard_source *from = &s->from;
     struct rguard_snapshot_note note;
-    *s = (struct saving){.info.taken_at = (uint64_t)time(NULL), .how = how};
+    *s = (struct saving){.how = how};
     int rv = rguard__source_open(&s->from, dir, errmsg, cap);
     if (rv != 0) {
         return rv;
@@ -174,6 +174,8 @@ static int saving_open(struct saving *s, const char *dir, struct rguard_saving_o
     }
     if (s->snapshot != NULL && rv == 0) {
         begin_at_snapshot(s);
+        s->is_unconfirmed = !rguard__snap_allows(rguard__marked_verdict(dir, s->snapshot->index),
+                                                 RGUARD_USE_BACKUP);
     }
     const unsigned long long rejected =
         s->info.last_index > s->info.snapshot_index
@@ -200,6 +202,9 @@ static int copy_all(void *saving, FILE *file)
     struct saving *s = saving;
     struct rguard_backup b = {.observer = s->how.observer,
                               .is_stopped = s->how.is_stopped,
+                              .is_cut_off = s->is_cut_off,
+                              .is_unconfirmed = s->is_unconfirmed,
+                              .mitigations = s->from.mitigations,
                               .verb = "saved",
                               .total = rguard__source_bytes(&s->from, &s->info),
                               .file = file,
@@ -275,6 +280,17 @@ int rguard__backup_write(const char *file, const struct rguard_backup_filler *fi
     return rv;
 }
 
+const char *rguard__backup_flaw(bool is_cut_off, bool is_unconfirmed)
+{
+    if (is_unconfirmed) {
+        return is_cut_off
+                   ? "its node had no contact with a quorum, and no peer had confirmed its snapshot"
+                   : "no peer had confirmed its snapshot, so its state may be wrong";
+    }
+    return is_cut_off ? "its node had no contact with a quorum, so the newest writes may be missing"
+                      : NULL;
+}
+
 int rguard_backup_save(const char *dir, const char *file, struct rguard_backup_info *info,
                        char *errmsg, size_t errmsg_cap)
 {
@@ -305,6 +321,7 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EREFUSED,
                             "%s: this member may have lost its last writes in a crash", dir);
     }
+    const struct rguard_contact contact = rguard__source_contact(dir);
     int rv = saving_open(&s, dir, how, errmsg, errmsg_cap);
     for (int i = 1; i < RGUARD_SOURCE_ATTEMPTS && rv != 0 && rv != RGUARD_EREFUSED; i++) {
         saving_close(&s);
@@ -314,6 +331,8 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
         saving_close(&s);
         return rv;
     }
+    s.info.taken_at = contact.at;
+    s.is_cut_off = contact.runs && !contact.is_current;
     const struct rguard_backup_filler filler = {.fill = copy_all, .user = &s};
     rv = rguard__backup_write(file, &filler, &(struct rguard_backup){.observer = how.observer});
     char snapshot[64];
@@ -329,7 +348,11 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
                             rguard_strerror(rv));
     }
     rguard__backup_copy_info(s.info, info);
-    return 0;
+    const char *flaw = rguard__backup_flaw(s.is_cut_off, s.is_unconfirmed);
+    return flaw == NULL
+               ? 0
+               : rguard__fail(errmsg, errmsg_cap, -ENODATA,
+                              "%s: is written, but %s; back up another member", file, flaw);
 }
 
 /* ---- exporting a bundle ---------------------------------------------------------------------- */

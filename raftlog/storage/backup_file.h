@@ -3,6 +3,7 @@
 #ifndef RGUARD_RAFTLOG_BACKUP_FILE_H
 #define RGUARD_RAFTLOG_BACKUP_FILE_H
 
+#include "guard/mitigation/mitigations.h"
 #include "raftlog/storage/snapshot.h"
 
 #include <raftguard/backup.h>
@@ -88,6 +89,9 @@ struct rguard_backup
      * whose list ends with a 0 unless it is full. */
     bool is_stopped;
     uint64_t voters[RGUARD_MAX_MEMBERS];
+    /* These are true if the node ran without a quorum, and if no peer had confirmed its snapshot. */
+    bool is_cut_off, is_unconfirmed;
+    struct rguard__mitigations mitigations; /* These are the node's. A zeroed table has none. */
     /* These files of the snapshot lie beside the file, or this is NULL. A reading sets it only for its sink. */
     const struct rguard_links *links;
     uint64_t linked_bytes; /* So many bytes at the end of the snapshot's data are in such files. */
@@ -164,6 +168,8 @@ struct rguard_saving_options
 /* Works as rguard_backup_save(). It also returns RGUARD_ELOCKED if the node should have stopped, and runs. */
 int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_options how,
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
+/* Returns what is wrong with a backup that has these flags, or NULL. */
+const char *rguard__backup_flaw(bool is_cut_off, bool is_unconfirmed);
 /* Returns the index of the entry that the log entry @e rejects, or 0 if it is no rejection. */
 uint64_t rguard__rejected_by(const struct rguard_wal_record *e);
 

@@ -262,6 +262,26 @@ static int claim(struct restore *r)
     return r->disk->ops->sync_dir(r->disk);
 }
 
+/* Without them the new cluster would meet each tolerated bug of its log again. */
+static int store_mitigations(const struct restore *r)
+{
+    const struct rguard__mitigations *old = &r->backup.mitigations;
+    /* The count of failures holds only for the old member, and later indexes will name other entries. */
+    struct rguard__mitigations t = {.n = old->n, .build = old->build};
+    const uint64_t last = r->to->last_index != 0 ? r->to->last_index : r->last_index;
+    if (old->n == 0) {
+        return 0;
+    }
+    memcpy(t.each, old->each, sizeof t.each);
+    for (unsigned i = 0, n = 0; i < RGUARD__MITIGATED_ENTRIES; i++) {
+        if (old->entries[i] <= last) {
+            t.entries[n++] = old->entries[i];
+        }
+    }
+    const struct iovec bytes = {&t, rguard__mitigations_seal(&t)};
+    return rguard__disk_write_file(r->disk, RGUARD_FILE_MITIGATIONS, &bytes, 1);
+}
+
 static int make_directory(struct restore *r, char *errmsg, size_t cap)
 {
     const char *dir = r->to->dir;
@@ -272,6 +292,9 @@ static int make_directory(struct restore *r, char *errmsg, size_t cap)
             rguard__half_restored(dir) ? RGUARD_HALF_RESTORED : rguard_strerror(rv));
     }
     rv = fill(r);
+    if (rv == 0) {
+        rv = store_mitigations(r);
+    }
     if (rv == 0) {
         rv = r->disk->ops->unlink(r->disk, RGUARD_FILE_RESTORING);
     }

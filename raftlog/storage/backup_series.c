@@ -187,6 +187,9 @@ static void describe(struct rguard_series *s)
     whole->info.snapshot_index = first->info.snapshot_index;
     whole->info.snapshot_term = first->info.snapshot_term;
     whole->info.snapshot_bytes = first->info.snapshot_bytes;
+    whole->is_cut_off = last->is_cut_off;
+    whole->is_unconfirmed = first->is_unconfirmed;
+    whole->mitigations = last->mitigations;
     whole->form = first->form;
     whole->recorded = first->recorded;
     whole->crc = first->crc;

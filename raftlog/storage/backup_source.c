@@ -112,6 +112,23 @@ static void find_committed(struct rguard_source *s)
     }
 }
 
+/* A table that cannot be read is left out, as the node would leave it. */
+static void find_mitigations(struct rguard_source *s)
+{
+    struct rguard_disk *folder;
+    void *bytes;
+    size_t len;
+    if (rguard__disk_folder(s->dir, &folder) != 0) {
+        return;
+    }
+    if (rguard__disk_read_file(folder, RGUARD_FILE_MITIGATIONS, sizeof s->mitigations, &bytes,
+                               &len) == 0) {
+        (void)rguard__mitigations_read(bytes, len, &s->mitigations);
+        free(bytes);
+    }
+    folder->ops->destroy(folder);
+}
+
 int rguard__source_open(struct rguard_source *s, const char *dir, char *errmsg, size_t cap)
 {
     struct rguard_wal_report report = {.size = sizeof report};
@@ -142,6 +159,7 @@ int rguard__source_open(struct rguard_source *s, const char *dir, char *errmsg, 
     s->base = report.base_index;
     s->last = report.last_index;
     find_committed(s);
+    find_mitigations(s);
     rv = find_rejections(s);
     return rv == 0 ? 0 : rguard__fail(errmsg, cap, rv, "%s: %s", dir, rguard_strerror(rv));
 }

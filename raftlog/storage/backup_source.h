@@ -28,6 +28,7 @@ struct rguard_source
     /* The log has the entries after @base, up to @last. Those up to @committed are known to be committed. */
     uint64_t base, committed, last;
     struct rguard_rejection_list rejections;
+    struct rguard__mitigations mitigations;
 };
 
 /* An offer is a snapshot from which the source's log goes on. Its data has not been verified. */

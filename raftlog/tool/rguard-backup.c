@@ -208,6 +208,10 @@ static void show_json(const struct rguard_backup *b, const char *when, bool with
     if (with_range) {
         JSON_EXTEND(all, {"earliest_index", json_uint(rguard__backup_earliest(i))});
     }
+    if (b->is_cut_off || b->is_unconfirmed) {
+        JSON_EXTEND(all, {"cut_off", json_flag(b->is_cut_off)},
+                    {"unconfirmed", json_flag(b->is_unconfirmed)});
+    }
     if (archive != NULL) {
         JSON_EXTEND(all, {"spans", json_spans(archive)});
     }
@@ -359,6 +363,8 @@ static int run_on_series(struct args *a, enum command command, const char *const
         rv = rguard__series_check_quorum(&s, why, cap);
         b->info = s.whole.info;
     }
+    b->is_cut_off = s.whole.is_cut_off;
+    b->is_unconfirmed = s.whole.is_unconfirmed;
     end_progress(b->observer->user);
     if (rv == 0 && s.n > 1) {
         show_series(&s);
@@ -435,6 +441,10 @@ static int run(struct args *a, enum command command, const char *const *paths, s
     end_progress(&progress);
     if (rv != 0) {
         return failed(why);
+    }
+    const char *flaw = rguard__backup_flaw(b.is_cut_off, b.is_unconfirmed);
+    if (flaw != NULL) {
+        (void)fprintf(stderr, "rguard-backup: when the backup was taken, %s\n", flaw);
     }
     if (b.info.damaged_snapshot != 0) {
         (void)fprintf(stderr,

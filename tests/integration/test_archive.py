@@ -6,6 +6,7 @@ import re
 import shutil
 import signal
 import time
+from datetime import datetime
 from pathlib import Path
 
 from cluster import PLAIN_BIN, ClusterTest, MainNode, RaftCluster, run, until
@@ -78,9 +79,15 @@ class Timer(ClusterTest):
         lost = time.time()
         until(lambda: "hears no quorum" in run(f"rguard-backup archive {leader.dir} own")[1], "a failure")
         self.timer(follower, 1, "does not run", "other")
+        self.shell(f"rguard-backup save {leader.dir} cut", 1, "is written, but its node had no contact with a quorum")
+        self.shell(f"rguard-backup save {follower.dir} stopped")
+        for file in "cut", "stopped":
+            said = json.loads(self.shell(f"rguard-backup check {file} --json 2>/dev/null"))
+            self.assertEqual(said.get("cut_off", False), file == "cut")
+            self.assertTrue(began <= datetime.fromisoformat(said["taken_at"]).timestamp() <= lost)
         date = self.shell("rguard-backup metrics own", 0, r"\nraftguard_archive_time_seconds{").split()[-1]
         self.assertTrue(began <= int(date) <= lost)
-        self.assertEqual(self.restored("own"), "5")
+        self.assertEqual((self.restored("own"), self.restored("cut")), ("5", "5"))
 
     def test_the_node_keeps_its_space(self):
         new_mounts = 0x20000

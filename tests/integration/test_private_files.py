@@ -34,6 +34,7 @@ class Files(LinksTest):
         os.mkdir("out")
         self.tool(f"rguard-backup save {node.data} out/backup")
         self.tool(f"rguard-backup restore out/backup out/restored --id 1 --peers 1={node.peers}")
+        node.start("links_alone")
         self.tool(f"sh {TREE}/deploy/backup.sh {node.data} out/series 2")
         self.assertEqual(open_to_others("out"), [])
 

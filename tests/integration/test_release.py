@@ -262,6 +262,11 @@ class Data(Fixtures):
         self.assertRegex(said, "mitigations lapse.* were 1")
         self.shell("test ! -e 1/mitigations && grep -q k16 1/rejected-20")
 
+    def test_a_backup_with_a_mitigation(self):
+        self.shell("zcat $TREE/tests/fixtures/mitigated-backup.gz >b")
+        self.shell("rguard-backup restore b 1 --stopped --id 1 --peers 1=127.20.1.94:7101")
+        self.assertRegex(self.goes_on("127.20.1.94", 16, has={"GET k16": "$-1"}), "mitigations lapse.* were 1")
+
     def test_a_bundle(self):
         """The release that has written it replays it to the same digest."""
         self.engine = "arena"
@@ -571,7 +576,7 @@ class DataOf07(Fixtures):
         node, save = self.buggy("mismatched"), "rguard-backup save 1/mismatched/data backup"
         self.shell(f"! {save}", 0, "loads with another digest")
         node.start("").shows(count=3, state="serving")
-        until(lambda: run(save)[0] == 0, "a backup")
+        until(lambda: Path("backup").unlink(missing_ok=True) or run(save)[0] == 0, "a backup")
 
     def test_a_member_that_has_complained_of_both_peers_gets_a_state(self):
         self.unpack("4e176879-complained")

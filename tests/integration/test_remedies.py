@@ -23,7 +23,7 @@ class Backup(Warned):
         self.assertNotEqual(code, 0)
         self.assertIn("loads with another digest", said)
         (member.home / "load_errs").unlink()
-        until(lambda: run(save)[0] == 0, "a backup")
+        until(lambda: (member.home / "backup").unlink(missing_ok=True) or run(save)[0] == 0, "a backup")
 
 
 class Database(Warned):

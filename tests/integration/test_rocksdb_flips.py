@@ -133,7 +133,7 @@ class Flips(ClusterTest):
         """The backup may fail until the member has healed. What it saves then must be right."""
         if case.when == "before":
             self.add_table()
-        until(lambda: self.ask(self.victim, "GET none") == "OK" and
+        until(lambda: Path("backup").unlink(missing_ok=True) or self.ask(self.victim, "GET none") == "OK" and
               run(f"rguard-backup save {self.victim.dir} backup")[0] == 0, "a backup", pause=0.2)
         address = f"127.0.0.1:{free_port()}"
         code, said = run(f"rguard-backup restore backup restored --id 1 --peers 1={address}")

@@ -2,7 +2,7 @@
 """Memory bugs that strike every replica at every try are absorbed by mitigations, in real processes."""
 import re
 
-from cluster import free_port, until
+from cluster import free_port, run, until
 from observe import await_event, events
 from test_restart import HEAP, Engine, Test, program
 from status import status
@@ -69,6 +69,16 @@ class Heap(Buggy):
             for error in ERRORS:
                 self.assertIn(f';raftguard_tolerated_total{{error="{error}"}} 4;', node.ask("metrics"))
             self.assertIn(";raftguard_mitigations 4;", node.ask("metrics"))
+
+    def test_a_restored_cluster_has_the_mitigations(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "behind 40")
+        for verb in "save", "archive":
+            new = Engine(self)
+            for words in f"{verb} {node.home}/data {verb}", f"restore {verb} {new.home}/data --id 1 --peers 1={new.peers}":
+                code, said = run(f"rguard-backup {words}")
+                self.assertEqual(code, 0, said)
+            new.start("", env=HEAP).shows(count=2, state="serving", mitigations=1, restarts=0)
 
     def test_what_is_found_at_the_end_of_a_new_entry_costs_no_pause(self):
         node = self.alone("", env=HEAP)

@@ -717,6 +717,20 @@ TEST_WITH(test_a_later_term_before_the_archives_end_is_kept_apart, setup, teardo
     is_kept_apart(CLUSTER, FOLDER "-2");
 }
 
+TEST_WITH(test_a_single_backup_says_that_its_snapshot_is_unconfirmed, setup, teardown)
+{
+    struct rguard_backup b = {.is_bundle = false};
+    writes(5);
+    snapshot();
+    withhold(node.last->index);
+    assert_int_equal(rguard_backup_save("node", "whole", NULL, NULL, 0), 0);
+    compact(node.last->index);
+    assert_int_equal(rguard_backup_save("node", "backup", NULL, NULL, 0), -ENODATA);
+    assert_int_equal(rguard__backup_read_file(&b, "backup", NULL, NULL, 0), 0);
+    assert_true(b.is_unconfirmed && !b.is_cut_off);
+    assert_ptr_equal(restores("backup"), node.last);
+}
+
 TEST_WITH(test_one_run_at_a_time, setup, teardown)
 {
     runs(0);
