@@ -301,15 +301,13 @@ int rguard__archive_check(struct rguard_archive *a)
 {
     struct rguard_backup whole = {.observer = a->observer, .verb = "checked"};
     size_t damaged = 0;
-    const int rv = verify(a, &whole);
-    if (rv != 0) {
-        return rv;
-    }
+    /* The part for a restore is read last, so that its refusal knows of all damage. */
     FOR_EACH_FILE (f, a) {
         damaged += rguard__archive_check_file(a, f) != 0;
     }
-    if (damaged == 0) {
-        return 0;
+    const int rv = verify(a, &whole);
+    if (rv != 0 || damaged == 0) {
+        return rv;
     }
     return rguard__fail(a->why, sizeof a->why, RGUARD_ECHECKSUM,
                         "%s: %zu of its files cannot be read, but it can be restored to its end",

@@ -226,6 +226,13 @@ static void show_range(uint64_t first, uint64_t last)
     (void)printf("--to-index may be from %" PRIu64 " to %" PRIu64 "\n", first, last);
 }
 
+static void show_spans(const struct rguard_archive *archive)
+{
+    for (uint64_t first = 0, last = 0; rguard__archive_next_span(archive, &first, &last);) {
+        show_range(first, last);
+    }
+}
+
 /* Describes @b, and the spans of @archive unless that is NULL. */
 static void show(const struct rguard_backup *b, bool json, bool with_range,
                  const struct rguard_archive *archive)
@@ -249,9 +256,8 @@ static void show(const struct rguard_backup *b, bool json, bool with_range,
     if (with_range) {
         show_range(rguard__backup_earliest(i), i->last_index);
     }
-    for (uint64_t first = 0, last = 0;
-         archive != NULL && rguard__archive_next_span(archive, &first, &last);) {
-        show_range(first, last);
+    if (archive != NULL) {
+        show_spans(archive);
     }
 }
 
@@ -380,7 +386,8 @@ static int read_archive(struct args *a, enum command command, const char *top,
     struct rguard_archive archive = {.observer = b->observer};
     const struct rguard_backup_sink sink = {.user = a, .entry = list_entry};
     int rv = rguard__archive_open(&archive, top);
-    if (rv == 0 && command == CHECK) {
+    const bool checks = rv == 0 && command == CHECK;
+    if (checks) {
         rv = rguard__archive_check(&archive);
     }
     if (rv == 0) {
@@ -390,6 +397,9 @@ static int read_archive(struct args *a, enum command command, const char *top,
     end_progress(b->observer->user);
     if (rv == 0 && command == CHECK) {
         show(b, a->json, false, &archive);
+    } else if (checks && !a->json) {
+        /* After damage, the user has to choose among what is left. */
+        show_spans(&archive);
     } else if (rv == 0 && command == METRICS) {
         show_metrics(&b->info);
     }

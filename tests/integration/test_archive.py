@@ -46,6 +46,8 @@ class Timer(ClusterTest):
         self.assertEqual(self.restored(f"'the backups' --to-index {last - 1}"), "3")
         self.assertEqual(self.restored(old), "1")
         self.assertEqual(self.restored(f"{old} 'the backups'"), "7")
+        self.shell("truncate -s -1 'the backups'/cluster-*/tail; rguard-backup check 'the backups'", 1,
+                   r"(?s)(?=.*tail: damaged)(?=.*may be from 1 to)")
 
     def test_bad_usage_changes_nothing(self):
         for line in ("$TREE/deploy/backup.sh d f 1", "rguard-backup archive d f --keep 1", "rguard-backup archive d",
