@@ -647,6 +647,41 @@ TEST_WITH(test_a_copy_restores_with_the_tail_of_any_run, setup, teardown)
     assert_ptr_equal(restores("archive"), node.last);
 }
 
+TEST_WITH(test_a_tail_whose_entries_were_replaced_is_left_out, setup, teardown)
+{
+    writes(9);
+    runs(0);
+    sh_exited(sh_run("cp " FOLDER "/tail old"), 0);
+    cut_after(4);
+    elect();
+    commit(5);
+    runs(0);
+    sh_exited(sh_run("mv old " FOLDER "/tail"), 0);
+    assert_ptr_equal(restores("archive"), node.last);
+}
+
+/* The node gets its new snapshot from a peer. Each run is stopped one step later than the one before. */
+TEST_WITH(test_a_rejection_that_spoils_all_snapshots_comes_after_a_new_one, setup, teardown)
+{
+    char program[64];
+    writes(50);
+    snapshot();
+    compact(node.last->index);
+    runs(0);
+    assert_true(reject(10));
+    snapshot();
+    int rv = -EIO;
+    for (unsigned steps = 1; rv == -EIO; steps++) {
+        snprintf(program, sizeof program, "%u*off->errno(EIO)", steps);
+        assert_int_equal(rguard_fp_set("raftlog/backup.name", program, NULL), 0);
+        rv = run_as(0, 0);
+        assert_int_equal(rguard_fp_set("raftlog/backup.name", "off", NULL), 0);
+        (void)restores("archive");
+    }
+    assert_int_equal(rv, 0);
+    assert_ptr_equal(restores("archive"), node.last);
+}
+
 TEST_WITH(test_a_piece_is_no_backup, setup, teardown)
 {
     struct rguard_backup_info info;
