@@ -96,8 +96,9 @@ class Timer(ClusterTest):
         if ctypes.CDLL(None).unshare(new_mounts) != 0 or run("mount --make-rprivate /")[0] != 0:
             self.skipTest("this machine allows no mount namespace")
         node = MainNode(self)
-        self.shell(f"mkdir disk && mount -t tmpfs -o size=80m none disk && mkdir disk/node && ln -s disk/node {node.port}")
+        self.shell("mkdir disk && mount -t tmpfs -o size=80m none disk")
         self.addCleanup(run, "umount --lazy disk")
+        self.shell(f"mkdir disk/node && ln -s disk/node {node.port}")
         self.assertEqual(node.start().send("5"), "5")
         self.timer(node, folder="disk/backups")
         self.shell("head -c 44M /dev/zero >disk/other")
@@ -109,7 +110,8 @@ class Timer(ClusterTest):
 
 class Linked(LinksTest):
     def archive(self, node, failpoint="off"):
-        return run(f"env RGUARD_FAILPOINTS=raftlog/backup.name={failpoint} rguard-backup archive {node.data} a --keep 2")
+        armed = f"env RGUARD_FAILPOINTS=raftlog/backup.name={failpoint}"
+        return run(f"{armed} rguard-backup archive {node.data} a --keep 2")
 
     def files(self, pattern):
         return sorted(Path("a").glob(f"cluster-*/{pattern}"))

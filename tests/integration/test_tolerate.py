@@ -75,7 +75,8 @@ class Heap(Buggy):
         self.put([node], "behind 40")
         for verb in "save", "archive":
             new = Engine(self)
-            for words in f"{verb} {node.home}/data {verb}", f"restore {verb} {new.home}/data --id 1 --peers 1={new.peers}":
+            restore = f"restore {verb} {new.home}/data --id 1 --peers 1={new.peers}"
+            for words in f"{verb} {node.home}/data {verb}", restore:
                 code, said = run(f"rguard-backup {words}")
                 self.assertEqual(code, 0, said)
             new.start("", env=HEAP).shows(count=2, state="serving", mitigations=1, restarts=0)
