@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Takes a backup. A backup holds the newest snapshot of its source (backup_source.h), and the entries
- * after it. On request it begins at an older snapshot.
- *
- * Invariant: a file that has its final name is complete, and has been read back. */
+ * after it. On request it begins at an older snapshot. */
 #include "raftlog/storage/archive.h"
 #include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/backup_source.h"
@@ -14,12 +12,9 @@
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
-#include <fcntl.h>
-#include <libgen.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 /* This is a backup that is being taken. */
@@ -220,66 +215,6 @@ static int copy_all(void *saving, FILE *file)
     return rv != 0 ? rv : rguard__source_put_entries(&s->from, &b);
 }
 
-/* Syncs and closes the new @file, whose writing has ended with @rv. */
-static int finish(FILE *file, int rv)
-{
-    if (rv == 0 && (fflush(file) != 0 || fsync(fileno(file)) != 0)) {
-        rv = -errno;
-    }
-    /* The check must read from the device. */
-    (void)posix_fadvise(fileno(file), 0, 0, POSIX_FADV_DONTNEED);
-    return fclose(file) != 0 && rv == 0 ? -errno : rv;
-}
-
-int rguard__backup_before_change(void)
-{
-    return RGUARD_FP_NEGERR("raftlog/backup.name", "before a name of a backup is given or removed");
-}
-
-static int give_name(const char *draft, const char *file, bool replaces)
-{
-    int rv = rguard__backup_before_change();
-    if (rv != 0) {
-        return rv;
-    }
-    rv = renameat2(AT_FDCWD, draft, AT_FDCWD, file, replaces ? 0 : RENAME_NOREPLACE);
-    if (rv != 0 && errno == EINVAL) { /* Some file systems, such as NFS, lack RENAME_NOREPLACE. */
-        rv = rename(draft, file);
-    }
-    return rv == 0 ? rguard__sync_name(file) : -errno;
-}
-
-int rguard__backup_write(const char *file, const struct rguard_backup_filler *filler,
-                         struct rguard_backup *again)
-{
-    char draft[PATH_MAX];
-    if (snprintf(draft, sizeof draft, "%s" RGUARD_INFIX_DRAFT "XXXXXX", file) >=
-        (int)sizeof draft) {
-        return -ENAMETOOLONG;
-    }
-    int fd = mkostemp(draft, O_CLOEXEC);
-    if (fd < 0) {
-        return -errno;
-    }
-    FILE *out = fdopen(fd, "w");
-    if (out == NULL) {
-        close(fd);
-    }
-    int rv = out != NULL ? finish(out, filler->fill(filler->user, out)) : -ENOMEM;
-    if (rv == 0 && again != NULL) {
-        again->verb = "checked";
-        rv = rguard__backup_read_file(again, draft, NULL, NULL, 0);
-        again->path = file;
-    }
-    if (rv == 0) {
-        rv = give_name(draft, file, filler->replaces);
-    }
-    if (rv != 0) {
-        (void)unlink(draft);
-    }
-    return rv;
-}
-
 const char *rguard__backup_flaw(bool is_cut_off, bool is_unconfirmed)
 {
     if (is_unconfirmed) {
@@ -410,19 +345,6 @@ int rguard__bundle_export(const struct rguard_series *s, const char *file, struc
 }
 
 /* ---- what backups and bundles share ---------------------------------------------------------- */
-
-int rguard__sync_name(const char *path)
-{
-    char copy[PATH_MAX];
-    snprintf(copy, sizeof copy, "%s", path);
-    int fd = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0) {
-        return -errno;
-    }
-    int rv = fsync(fd) == 0 ? 0 : -errno;
-    close(fd);
-    return rv;
-}
 
 char *rguard__command_text(struct iovec bytes)
 {
