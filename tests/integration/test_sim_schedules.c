@@ -131,6 +131,10 @@ TEST(wrong_content)
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
     found("wrong_snapshot", "load_before_delete", SAFETY);
+    found("digest_forgotten", "withheld", SAFETY);
+    found("tie_lasts", "tie_refuses", SAFETY);
+    found("tie_heals", "tie_rebuilds", LIVENESS);
+    expect(GREEN, "", "--schedule tests/sim/schedules/tie_heals.sched --refuse undecided --seeds 8");
     expect(GREEN, LAGS, "--schedule tests/sim/schedules/lagging_voter.sched");
     seeds_pass("later_dispute", GREEN_SEEDS);
     seeds_pass("reload_again", GREEN_SEEDS);
@@ -297,6 +301,7 @@ TEST(a_suspect_computes_its_state_twice_before_it_sends_it)
     rule("donor_errs", "suspect", SAFETY);
     found("donor_errs_in_replay", "replay_digest", SAFETY);
     expect(GREEN, "", "--profile donor --seeds 40");
+    expect(SAFETY, "suspect", "--profile donor --seeds 100");
     decides("donor_blocked_later", 0, 0);
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/donor_busy.sched --verbose | "

@@ -13,6 +13,8 @@
 #include <raftguard/rocksdb_garbage.hpp>
 #include <raftguard/rocksdb_import.hpp>
 #include <raftguard/rocksdb_monitor.hpp>
+#include <raftguard/rocksdb_patience.hpp>
+#include <raftguard/rocksdb_unwritten.hpp>
 
 #include <rocksdb/snapshot.h>
 
@@ -34,8 +36,6 @@ struct Engine
     static constexpr size_t MOST_BATCHED = 48;
     /* Opening takes about this much space, for a new manifest and a file of options. */
     static constexpr uint64_t SPACE_TO_OPEN = 512 << 10;
-    /* RocksDB's own recovery from a full disk looks for space every 5 s. */
-    static constexpr std::chrono::seconds LONGEST_IDLE_WAIT{10};
 
     /* The first setup is the program's, and configure() makes the second from it. */
     Setup setup, completed;
@@ -57,8 +57,8 @@ struct Engine
      * it anew. */
     std::atomic<bool> is_read_only = false;
     mutable std::shared_mutex reopening;
-    /* Since this time RocksDB has refused writes without a reason, and its count of errors has stayed as seen. */
-    std::optional<std::chrono::steady_clock::time_point> idle_since;
+    /* This runs while RocksDB refuses writes without a reason, and its count of errors stays as seen. */
+    std::unique_ptr<Patience> patience;
     uint64_t seen_space_errors = 0;
 
     static Engine &of(void *user)
@@ -96,7 +96,10 @@ struct Engine
             return of(user).in_folder([&] { of(user).load(what->dir); });
         };
         callbacks.durable = [](void *user, rguard_mark *mark) {
-            return of(user).in_folder([&] { *mark = of(user).durable(); });
+            return of(user).in_folder([&] {
+                *mark = of(user).durable();
+                check(of(user).is_empty() ? RGUARD_EEMPTY : 0);
+            });
         };
         callbacks.metrics = [](void *user, char *buf, size_t cap) {
             std::string text;
@@ -213,12 +216,13 @@ struct Engine
         /* A further error shows that RocksDB still tries. */
         const bool has_tried = std::exchange(seen_space_errors, errors) != errors;
         if (refusal != RGUARD_ENOTNOW || errors == 0 || has_tried || has_reason_to_wait()) {
-            idle_since.reset();
+            patience.reset();
             return false;
         }
-        const auto now = std::chrono::steady_clock::now();
-        idle_since = idle_since.value_or(now);
-        return now - *idle_since > LONGEST_IDLE_WAIT;
+        if (!patience) {
+            patience = std::make_unique<Patience>(folder);
+        }
+        return patience->is_over();
     }
 
     uint64_t digest() const
@@ -237,7 +241,9 @@ struct Engine
         const int refusal = with_files([&] { writable(); });
         /* This error ends the process, because there is no rollback(). The next one opens the database anew. */
         if (is_stuck(refusal)) {
-            report("takes no writes, although its disk has long had room again");
+            report("takes no writes, although its disk has had room for " +
+                   std::to_string(patience->length().count()) + " s");
+            patience->count_end();
             return -ENOSPC;
         }
         transaction->result.clear();
@@ -307,11 +313,17 @@ struct Engine
         return catching([&] {
             /* RocksDB would go on serving a memtable that its flush has found corrupt. */
             check(view->background_error == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0);
-            opened().write();
+            const int refusal = catching([&] { opened().write(); });
+            check(is_shortage(refusal) ? 0 : refusal);
             const FlushedStates::Pin pin = setup.is_garbage ? states->pin_newest() : nullptr;
             rocksdb::ManagedSnapshot moment(database->db.get());
             Reader reader(*database);
             reader.reading.snapshot = moment.snapshot();
+            std::optional<Unwritten> unwritten;
+            /* RocksDB may stay stopped until it is opened anew, and only an entry brings that about. */
+            if (refusal != 0) {
+                reader.time = unwritten.emplace(static_cast<Source &>(reader)).time_ms;
+            }
             Scope scope(reader);
             body(reader);
             check(reader.error);
@@ -420,7 +432,13 @@ struct Engine
         /* With -ENOTEMPTY a new directory, which has no log to rebuild the database from, keeps it. */
         check(has_file(folder, holds_data) ? -ENOTEMPTY : 0);
         load(nullptr);
-        throw Failure{RGUARD_EEMPTY};
+        return {};
+    }
+
+    /* Tells whether a database is open that has neither a position nor a pair. */
+    bool is_empty() const
+    {
+        return database && database->record.mark.origin == 0 && is_blank(*database);
     }
 
     /* The user may have made the folder, or an earlier release. One of another owner cannot be changed. */

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file begins the replay of a suspect, and acts on its outcome. suspect.h has the rules.
  *
- * Tests: tests/integration/test_donor.py and tests/sim/schedules/donor_*.sched. */
+ * Tests: tests/integration/test_donor.py, tests/unit/test_suspect.c and tests/sim/schedules/donor_*.sched. */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
@@ -10,15 +10,6 @@
 #define WANT_TIMEOUTS 10u
 
 /* ---- the replay begins ----------------------------------------------------------------------- */
-
-/* Tells whether this directory has a snapshot from before @entry that its log continues, or the whole log. */
-static bool has_base(const rguard_replica *rep, uint64_t entry)
-{
-    struct raft_snapshot *s = rguard__snapshot_below(&rep->storage, entry);
-    const bool has = s != NULL || rguard__log_begins(&rep->node) <= 1;
-    rguard__snapshot_free(s);
-    return has;
-}
 
 static bool has_saved(const rguard_replica *rep, uint64_t entry)
 {
@@ -108,7 +99,7 @@ void rguard__suspect_replay(rguard_replica *rep)
         return;
     }
     /* No replay can pass the entry, so none can contradict the state. */
-    if (!has_base(rep, entry)) {
+    if (!rguard__has_base(&rep->storage, entry)) {
         rep->suspect.checked = entry;
         return;
     }
