@@ -42,7 +42,7 @@ typedef void rguard_describer(rguard_replica *replica, struct rguard_status_repl
 void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_node *node,
                             rguard_describer *describe, rguard_replica *replica);
 /* Records whether the node is in contact with a quorum, if it is time to. That is so if it @hears one, and has @stored
- * what was @committed the time before. Call it at every tick. */
+ * what was @committed the time before, or now if it heard none then. Call it at every tick. */
 void rguard__contact_watch(struct rguard_trouble_watch *w, const struct rguard_node *node,
                            bool hears, uint64_t stored, uint64_t committed);
 /* Sets @has, for each row of the table, to whether @replica has that trouble now. */

@@ -154,7 +154,9 @@ void rguard__contact_watch(struct rguard_trouble_watch *w, const struct rguard_n
     }
     const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
     if (now - w->contact_ms >= RGUARD_CONTACT_MS || hears != w->hears) {
-        rguard__recorder_contact(node->env.recorder, hears && stored >= w->committed);
+        /* What a node knew before it heard a quorum may be of any age. */
+        const uint64_t due = w->hears ? w->committed : committed;
+        rguard__recorder_contact(node->env.recorder, hears && stored >= due);
         w->contact_ms = now;
         w->committed = committed;
         w->hears = hears;

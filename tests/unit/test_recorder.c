@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "raftlog/history/history.h"
 #include "raftlog/trouble/recorder.h"
 #include "raftlog/trouble/writers.h"
 #include "sh.h"
@@ -271,6 +272,27 @@ TEST_WITH(test_recorders_come_and_go_on_several_threads, set_up, tear_down)
         pthread_join(threads[i], NULL);
         assert_int_equal(stored_beside(i), 30);
     }
+}
+
+/* Returns the contact that is recorded when a new process first hears that 100 entries are committed. */
+static uint64_t first_contact(uint64_t stored)
+{
+    static struct rguard_trouble_watch watch;
+    const struct rguard_node node = {.owns_recorder = true, .env.recorder = h};
+    uint64_t ms;
+    memset(&watch, 0, sizeof watch);
+    rguard__recorder_start(h);
+    rguard__contact_watch(&watch, &node, false, stored, 0);
+    rguard__contact_watch(&watch, &node, true, stored, 100);
+    reopen();
+    assert_true(rguard__contact_read(dir, &ms));
+    return ms;
+}
+
+TEST_WITH(test_a_node_that_returns_has_no_contact_until_it_has_caught_up, set_up, tear_down)
+{
+    assert_int_equal(first_contact(10), 0);
+    assert_int_not_equal(first_contact(100), 0);
 }
 
 int main(void)
