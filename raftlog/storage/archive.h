@@ -27,6 +27,9 @@
 
 /* A file that has been found damaged gets this suffix, and is no longer read. */
 #define RGUARD_SUFFIX_DAMAGED ".damaged"
+/* These patterns match so many hexadecimal digits. */
+#define RGUARD_HEX4  "[0-9a-f][0-9a-f][0-9a-f][0-9a-f]"
+#define RGUARD_HEX16 RGUARD_HEX4 RGUARD_HEX4 RGUARD_HEX4 RGUARD_HEX4
 
 /* ---- archive_files.c: the files of one history ----------------------------------------------- */
 
@@ -106,6 +109,8 @@ struct rguard_archive_file *rguard__archive_base(const struct rguard_archive *a,
 
 /* ---- archive_clusters.c: the folders of an archive ------------------------------------------- */
 
+/* Tells whether @path is one of the folders cluster-ID. */
+bool rguard__is_history_folder(const char *path);
 /* Sets a->path to the folder that a reader of @top means: the only one in it that is not superseded, or @top itself. */
 int rguard__archive_find(struct rguard_archive *a, const char *top);
 /* Sets a->path to the newest folder of @cluster in @top, which is then not superseded. It is created if there is none,

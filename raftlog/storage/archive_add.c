@@ -310,6 +310,12 @@ static int check_result(struct run *r, struct rguard_backup_info *info)
                     ", which a restore would need; back up another member",
                     a->path, info->snapshot_index);
     }
+    if (info->snapshot_index >= r->from.contested) {
+        return FAIL(r, RGUARD_EREFUSED,
+                    "%s: its node is in a tie, so the archive's snapshot at %" PRIu64
+                    " may be wrong. End the tie, and until then restore only with --oldest",
+                    r->from.dir, info->snapshot_index);
+    }
     return 0;
 }
 
@@ -337,13 +343,31 @@ static int open_source(struct run *r, const char *dir)
     return 0;
 }
 
+static int make_top(const char *top)
+{
+    if (mkdir(top, 0700) == 0) {
+        return rguard__sync_name(top);
+    }
+    if (errno != EEXIST) {
+        return -errno;
+    }
+    /* Whoever has made it may not have synced it. Its parent may be closed to this user. */
+    (void)rguard__sync_name(top);
+    return 0;
+}
+
 /* Returns a descriptor that keeps other runs out of the archive, or an error. */
 static int lock(struct run *r)
 {
     char path[PATH_MAX];
+    /* A restore of the whole archive would not see what is added there. */
+    if (rguard__is_history_folder(r->top)) {
+        return FAIL(r, RGUARD_EREFUSED, "%s: is a part of an archive; name the folder above it",
+                    r->top);
+    }
     int rv = snprintf(path, sizeof path, "%s/" LOCK_FILE, r->top) < PATH_MAX ? 0 : -ENAMETOOLONG;
     if (rv == 0) {
-        rv = mkdir(r->top, 0700) == 0 ? rguard__sync_name(r->top) : errno == EEXIST ? 0 : -errno;
+        rv = make_top(r->top);
     }
     const int fd = rv == 0 ? open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600) : -1;
     if (rv == 0 && fd >= 0 && flock(fd, LOCK_EX | LOCK_NB) == 0) {
@@ -353,15 +377,18 @@ static int lock(struct run *r)
     if (fd >= 0) {
         close(fd);
     }
-    return FAIL(r, rv, "%s: %s", r->top,
-                rv == -EWOULDBLOCK ? "another run is adding to it" : rguard_strerror(rv));
+    if (rv == -EWOULDBLOCK) {
+        return FAIL(r, rv, "%s: another run is adding to it; try again when that has ended",
+                    r->top);
+    }
+    return FAIL(r, rv, "%s: cannot be created: %s", path, rguard_strerror(rv));
 }
 
-static void run_locked(struct run *r, const char *dir, struct rguard_backup_info *info)
+static void run_locked(struct run *r, struct rguard_contact contact,
+                       struct rguard_backup_info *info)
 {
     struct rguard_archive *a = &r->archive;
-    const struct rguard_contact contact = rguard__source_contact(dir);
-    if (!passes(r, open_source(r, dir)) || !passes(r, open_archive(r))) {
+    if (!passes(r, open_archive(r))) {
         return;
     }
     r->writer = (struct rguard_archive_writer){a, &r->from, contact.at,
@@ -373,17 +400,23 @@ static void run_locked(struct run *r, const char *dir, struct rguard_backup_info
     if (passes(r, reload(r)) && has_added) {
         (void)passes(r, check_result(r, info));
     }
-    (void)passes(r, rguard__archive_claim(a, r->top, r->from.member.cluster, r->how.cluster != 0));
-    (void)passes(r, rguard__source_check_contact(dir, contact, a->why, sizeof a->why));
+    /* A folder that does not restore takes the place of no other. */
+    if (r->how.cluster == 0 || has_added) {
+        (void)passes(r,
+                     rguard__archive_claim(a, r->top, r->from.member.cluster, r->how.cluster != 0));
+    }
+    (void)passes(r, rguard__source_check_contact(r->from.dir, contact, a->why, sizeof a->why));
 }
 
 int rguard__archive_add(const char *dir, const char *top, struct rguard_archive_options how,
                         struct rguard_backup_info *info)
 {
     struct run r = {.top = top, .how = how, .archive.observer = how.observer};
-    const int fd = lock(&r);
+    const struct rguard_contact contact = rguard__source_contact(dir);
+    /* The source comes first, or swapped arguments would leave a file in the node's directory. */
+    const int rv = open_source(&r, dir), fd = rv != 0 ? rv : lock(&r);
     if (passes(&r, MIN(fd, 0))) {
-        run_locked(&r, dir, info);
+        run_locked(&r, contact, info);
         close(fd);
     }
     rguard__source_close(&r.from);

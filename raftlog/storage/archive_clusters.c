@@ -9,13 +9,14 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define ANY_FOLDER "cluster-+([0-9a-f])?(-+([0-9]))"
+#define ANY_FOLDER "cluster-" RGUARD_HEX16 "?(-+([0-9]))"
 #define SUPERSEDED "superseded"
 
 struct survey
@@ -68,6 +69,12 @@ static int visit(void *survey, const char *name)
     return 0;
 }
 
+bool rguard__is_history_folder(const char *path)
+{
+    char real[PATH_MAX];
+    return realpath(path, real) != NULL && fnmatch("*/" ANY_FOLDER, real, FNM_EXTMATCH) == 0;
+}
+
 int rguard__archive_find(struct rguard_archive *a, const char *top)
 {
     struct survey s = {.top = top};
@@ -115,7 +122,8 @@ int rguard__archive_enter(struct rguard_archive *a, const char *top, uint64_t cl
         rv = mkdir(a->path, 0700) == 0 || errno == EEXIST ? rguard__sync_name(a->path) : -errno;
     }
     if (rv == 0) {
-        rv = unlink(marker) == 0 ? rguard__sync_name(marker) : errno == ENOENT ? 0 : -errno;
+        /* The same holds for the names in it, which the next tail relies on. */
+        rv = unlink(marker) == 0 || errno == ENOENT ? rguard__sync_name(marker) : -errno;
     }
     return rv == 0 ? 0 : fail(a, top, rv);
 }

@@ -23,8 +23,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#define HEX4   "[0-9a-f][0-9a-f][0-9a-f][0-9a-f]"
-#define LINKED RGUARD_PREFIX_SHARED HEX4 HEX4 HEX4 HEX4 HEX4 HEX4 HEX4 HEX4
+#define LINKED RGUARD_PREFIX_SHARED RGUARD_HEX16 RGUARD_HEX16
 #define DRAFT                                                                          \
     "@(snapshot-+([0-9])?(-unconfirmed)|log-+([0-9])-+([0-9])?(-rejects)|tail|" LINKED \
     ")" RGUARD_INFIX_DRAFT "??????"

@@ -231,6 +231,11 @@ static void note_flaws(const struct rguard_archive *a, const struct rguard_archi
         rguard__archive_note(a, "%s/%s is used, although no peer had confirmed it", a->path,
                              base->name);
     }
+    if (a->n_set_aside > 0) {
+        rguard__archive_note(
+            a, "%s has files *" RGUARD_SUFFIX_DAMAGED ", so it may lack entries or rejections",
+            a->path);
+    }
     if (a->files[a->n - 1].after > a->committed.index) {
         rguard__archive_note(a,
                              "%s lacks the entries between %" PRIu64

@@ -8,6 +8,7 @@
 #include "raftlog/storage/repair.h"
 #include "raftlog/storage/snapshot.h"
 #include "wal/disk/data_dir.h"
+#include "wal/disk/disk.h"
 
 #include <raftguard/failpoint.h>
 
@@ -66,8 +67,7 @@ static bool go_back(struct saving *s, enum rguard_snapshot_use use)
 {
     const struct rguard_source *from = &s->from;
     struct raft_snapshot *fit = s->snapshot;
-    while (fit != NULL &&
-           !rguard__snap_allows(rguard__marked_verdict(from->dir, fit->index), use)) {
+    while (fit != NULL && !rguard__snap_allows(rguard__source_verdict(from, fit->index), use)) {
         const uint64_t index = fit->index;
         rguard__snapshot_free(fit != s->snapshot ? fit : NULL);
         fit = rguard__snapshot_before(from->disk, &from->member, index, true);
@@ -109,10 +109,9 @@ static void go_to_oldest(struct saving *s)
             from->base != 0
                 ? rguard__snapshot_before(from->disk, &from->member, s->snapshot->index, true)
                 : NULL;
-        fits =
-            from->base == 0 || (older != NULL && log_continues(s, older) &&
-                                rguard__snap_allows(rguard__marked_verdict(from->dir, older->index),
-                                                    RGUARD_USE_BACKUP));
+        fits = from->base == 0 ||
+               (older != NULL && log_continues(s, older) &&
+                rguard__snap_allows(rguard__source_verdict(from, older->index), RGUARD_USE_BACKUP));
         rguard__snapshot_free(fits ? s->snapshot : older);
         s->snapshot = fits ? older : s->snapshot;
     }
@@ -169,7 +168,7 @@ static int saving_open(struct saving *s, const char *dir, struct rguard_saving_o
     }
     if (s->snapshot != NULL && rv == 0) {
         begin_at_snapshot(s);
-        s->is_unconfirmed = !rguard__snap_allows(rguard__marked_verdict(dir, s->snapshot->index),
+        s->is_unconfirmed = !rguard__snap_allows(rguard__source_verdict(from, s->snapshot->index),
                                                  RGUARD_USE_BACKUP);
     }
     const unsigned long long rejected =
@@ -247,7 +246,7 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
     if (eaccess(file, F_OK) == 0) {
         return rguard__fail(errmsg, errmsg_cap, -EEXIST, "%s: exists, and is left alone", file);
     }
-    if (how.is_stopped && rguard__member_runs(dir)) {
+    if (how.is_stopped && rguard__member_runs(dir, rguard__wal_is_locked)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ELOCKED,
                             "%s: its node still runs, and may acknowledge further writes", dir);
     }

@@ -6,6 +6,7 @@
 #include "raftlog/storage/group.h"
 #include "raftlog/trouble/record.h"
 #include "wal/disk/data_dir.h"
+#include "wal/disk/disk.h"
 #include "wal/log/commit_mark.h"
 #include "wal/log/segment.h"
 #include "wal/repair/member.h"
@@ -46,7 +47,7 @@ static uint64_t last_write(const char *dir)
 
 static struct rguard_contact look_for_contact(const char *dir)
 {
-    const bool runs = rguard__member_runs(dir);
+    const bool runs = rguard__member_runs(dir, rguard__wal_shows_writer);
     uint64_t ms;
     const bool is_recorded = rguard__contact_read(dir, &ms);
     const uint64_t now_ms = rguard__clock_ns(CLOCK_REALTIME) / 1000000;
@@ -112,6 +113,20 @@ static void find_committed(struct rguard_source *s)
     }
 }
 
+/* The states may have differed long before the tie. So, as in the node's own rebuild, only the oldest counts. */
+static void find_contested(struct rguard_source *s)
+{
+    const uint64_t tied = rguard__marker_in(s->dir, RGUARD_MARKER_TIED);
+    struct listing l = {.n = 0};
+    s->contested = tied == 0 ? UINT64_MAX : s->base == 0 ? 1 : tied;
+    (void)rguard__snapshots_list(s->disk, &l);
+    for (const struct found *f = l.files; tied != 0 && f < l.files + l.n; f++) {
+        if (rguard__source_continues(s, f->index, f->term)) {
+            s->contested = MIN(s->contested, f->index + 1);
+        }
+    }
+}
+
 /* A table that cannot be read is left out, as the node would leave it. */
 static void find_mitigations(struct rguard_source *s)
 {
@@ -146,19 +161,23 @@ int rguard__source_open(struct rguard_source *s, const char *dir, char *errmsg, 
     }
     int rv = rguard__member_log_live(dir, &s->wal, &s->disk, &report);
     if (rv != 0) {
-        return rguard__fail(errmsg, cap, rv, "%s: %s", dir,
-                            report.message[0] != '\0' ? report.message : rguard_strerror(rv));
+        return rguard__fail(errmsg, cap, rv, "%s: %s%s", dir,
+                            report.message[0] != '\0' ? report.message : rguard_strerror(rv),
+                            rv == -EACCES ? "; run this as the node's user" : "");
     }
     rguard_wal_member_get(s->wal, &s->member);
     if (s->member.returning != 0 || report.last_index == 0 || report.node_id == 0) {
         return rguard__fail(
             errmsg, cap, RGUARD_EREFUSED,
-            "%s: this member is recovering, or has not joined yet, and may lack entries", dir);
+            "%s: this member is recovering, or has not joined yet, and may lack entries; "
+            "try again later, or back up another member",
+            dir);
     }
     s->node = report.node_id;
     s->base = report.base_index;
     s->last = report.last_index;
     find_committed(s);
+    find_contested(s);
     find_mitigations(s);
     rv = find_rejections(s);
     return rv == 0 ? 0 : rguard__fail(errmsg, cap, rv, "%s: %s", dir, rguard_strerror(rv));
@@ -224,6 +243,12 @@ bool rguard__source_has_lost(const struct rguard_source *s, const char *name)
     return stat_in(s->dir, name, &st) == -ENOENT;
 }
 
+enum rguard_snapshot_verdict rguard__source_verdict(const struct rguard_source *s, uint64_t index)
+{
+    const enum rguard_snapshot_verdict v = rguard__marked_verdict(s->dir, index);
+    return v == RGUARD_SNAP_SOUND && index >= s->contested ? RGUARD_SNAP_WITHHELD : v;
+}
+
 /* Tells whether a restore could begin with the snapshot @f, whatever its verdict. */
 static bool could_begin(const struct rguard_source *s, struct found *f)
 {
@@ -239,11 +264,11 @@ void rguard__source_offers(const struct rguard_source *s, struct rguard_offers *
 {
     const bool is_contradicted = rguard__marker_in(s->dir, RGUARD_MARKER_CONTRADICTED) != 0;
     struct listing l = {.n = 0};
-    *out = (struct rguard_offers){.has_doubts = is_contradicted};
+    *out = (struct rguard_offers){.has_doubts = is_contradicted || s->contested != UINT64_MAX};
     (void)rguard__snapshots_list(s->disk, &l);
     for (int i = l.n - 1; i >= 0; i--) {
         struct found *f = &l.files[i];
-        const enum rguard_snapshot_verdict v = rguard__marked_verdict(s->dir, f->index);
+        const enum rguard_snapshot_verdict v = rguard__source_verdict(s, f->index);
         const bool is_confirmed = rguard__snap_allows(v, RGUARD_USE_BACKUP),
                    is_last_resort =
                        !is_contradicted && rguard__snap_allows(v, RGUARD_USE_LAST_BACKUP);

@@ -27,6 +27,8 @@ struct rguard_source
     uint64_t node;
     /* The log has the entries after @base, up to @last. Those up to @committed are known to be committed. */
     uint64_t base, committed, last;
+    uint64_t
+        contested; /* A tie concerns the snapshots from this index on. It is UINT64_MAX without one. */
     struct rguard_rejection_list rejections;
     struct rguard__mitigations mitigations;
 };
@@ -42,8 +44,8 @@ struct rguard_offers
 {
     struct rguard_offer each[MAX_FILES]; /* The oldest comes first. */
     size_t n;
-    bool
-        has_doubts; /* True if the node doubts one of its snapshots, whether that is offered or not. */
+    /* This is true if the node doubts one of its snapshots, whether that is offered or not. */
+    bool has_doubts;
 };
 
 /* Finds out how current @dir is. It waits for some seconds if the node runs without a quorum, as in an election.
@@ -68,6 +70,8 @@ uint64_t rguard__source_bytes(const struct rguard_source *s, const struct rguard
 /* Writes the entries that b->info names to @b. */
 int rguard__source_put_entries(const struct rguard_source *s, struct rguard_backup *b);
 
+/* Returns the node's verdict on its snapshot at @index. One that a tie concerns counts as withheld. */
+enum rguard_snapshot_verdict rguard__source_verdict(const struct rguard_source *s, uint64_t index);
 /* Lists the snapshots with which a restore could begin. */
 void rguard__source_offers(const struct rguard_source *s, struct rguard_offers *out);
 /* Tells whether the node has removed its file @name. The source still has a snapshot open, but not the files

@@ -134,16 +134,16 @@ static int open_group(int rv, rguard_wal *shared_log, struct rguard_disk *also, 
     return rv;
 }
 
-/* The snapshots are listed after the log's view is taken. So the newest reaches the log, even if
- * the group has compacted it meanwhile. */
-bool rguard__member_runs(const char *dir)
+bool rguard__member_runs(const char *dir, bool (*test)(const char *log_dir))
 {
     struct rguard_wal_report report = {.size = sizeof report};
     char log_dir[PATH_MAX];
     uint64_t id;
-    return rguard__wal_is_locked(find_group(dir, &id, log_dir, &report) == 0 ? log_dir : dir);
+    return test(find_group(dir, &id, log_dir, &report) == 0 ? log_dir : dir);
 }
 
+/* The snapshots are listed after the log's view is taken. So the newest reaches the log, even if
+ * the group has compacted it meanwhile. */
 int rguard__member_log_live(const char *dir, rguard_wal **out, struct rguard_disk **disk,
                             struct rguard_wal_report *report)
 {

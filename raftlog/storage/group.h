@@ -29,8 +29,9 @@ int rguard__host_each_folder(const char *log_dir, int (*fn)(void *user, uint64_t
 /* Tells whether groups have folders beside @log_dir, although that has no metadata. */
 bool rguard__host_has_lost_log(const char *log_dir);
 
-/* Tells whether a process has opened @dir, which is a lone replica's directory or a group's folder. */
-bool rguard__member_runs(const char *dir);
+/* Tells whether a process has opened @dir, which is a lone replica's directory or a group's folder. The @test is
+ * rguard__wal_is_locked() or rguard__wal_shows_writer(). */
+bool rguard__member_runs(const char *dir, bool (*test)(const char *log_dir));
 /* Works like rguard__wal_open_live(), for a lone replica's directory or a group's folder. *@disk
  * has the snapshots. */
 int rguard__member_log_live(const char *dir, rguard_wal **out, struct rguard_disk **disk,

@@ -317,6 +317,11 @@ static enum command command_of(int n, char **words)
 /* Returns GO_ON if the options in @a suit @command, and otherwise the exit code. */
 static int check_options(const struct args *a, enum command command)
 {
+    if (command == COMMANDS) {
+        return misused("usage",
+                       "save DIR FILE, archive DIR FOLDER, check FILE..., list FILE, "
+                       "restore FILE... DIR, export [BACKUP...] BUNDLE FILE or metrics FOLDER");
+    }
     if (command != SAVE && command != RESTORE && a->how.start == RGUARD_FROM_OLDEST) {
         return misused("--oldest", "only with save and restore");
     }
@@ -342,11 +347,7 @@ static int check_options(const struct args *a, enum command command)
     if (a->to.last_index != 0) {
         return misused("--to-index", "only with restore FILE DIR");
     }
-    return command != COMMANDS
-               ? GO_ON
-               : misused("usage",
-                         "save DIR FILE, archive DIR FOLDER, check FILE..., list FILE, "
-                         "restore FILE... DIR, export [BACKUP...] BUNDLE FILE or metrics FOLDER");
+    return GO_ON;
 }
 
 /* Runs a @command that reads a series. All its @n @paths are files of that, but for the one that it writes. */

@@ -48,11 +48,29 @@ class Timer(ClusterTest):
         self.assertEqual(self.restored(f"{old} 'the backups'"), "7")
         self.shell("truncate -s -1 'the backups'/cluster-*/tail; rguard-backup check 'the backups'", 1,
                    r"(?s)(?=.*tail: damaged)(?=.*may be from 1 to)")
+        self.shell("cd 'the backups'/cluster-*; mv tail tail.1.damaged; rguard-backup check .", 0, "may lack entries")
 
     def test_bad_usage_changes_nothing(self):
         for line in ("$TREE/deploy/backup.sh d f 1", "rguard-backup archive d f --keep 1", "rguard-backup archive d",
                      "rguard-backup save d f --keep 2", "rguard-backup archive d f --oldest"):
             self.shell(f"{line}; code=$?; [ ! -e f ] && exit $code", 64)
+
+    def test_a_mistaken_folder_is_left_alone(self):
+        node = MainNode(self).start()
+        self.assertEqual(node.send("5"), "5")
+        self.timer(node, folder="backups")
+        self.shell(f"rguard-backup archive backups {node.dir}", 1, "there is no log")
+        self.timer(node, 1, "name the folder above it", "backups/cluster-*/")
+        self.assertEqual([*Path(node.dir).glob("archive*"), *Path("backups").glob("*/cluster-*")], [])
+        self.shell("rguard-backup restore backups --id 1 --peers 1=127.0.0.1:1", 64, r"restore FILE\.\.\. DIR")
+
+    def test_a_node_is_seen_to_run_from_another_container(self):
+        apart = "unshare --pid --fork --mount-proc"
+        if run(f"{apart} true")[0] != 0:
+            self.skipTest("this machine allows no pid namespace")
+        node = MainNode(self).start()
+        self.assertEqual(node.send("5"), "5")
+        self.shell(f"{apart} rguard-backup archive {node.dir} backups")
 
     def test_an_emptied_node_costs_no_backup(self):
         node = MainNode(self).start()

@@ -3,6 +3,7 @@
 #include "raftlog/storage/archive.h"
 #include "sh.h"
 #include "unit.h"
+#include "wal/disk/disk.h"
 #include "wal/log/commit_mark.h"
 
 #include <raftguard/crc32c.h>
@@ -19,6 +20,7 @@
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #define MOST_ENTRIES 2048
@@ -773,6 +775,125 @@ TEST_WITH(test_one_run_at_a_time, setup, teardown)
     assert_int_equal(flock(fd, LOCK_EX), 0);
     assert_int_equal(run_as(0, 0), -EWOULDBLOCK);
     close(fd);
+}
+
+TEST_WITH(test_a_strangers_folder_is_no_cluster, setup, teardown)
+{
+    sh_exited(sh_run("mkdir -p archive/cluster-db; touch archive/cluster-1"), 0);
+    rounds(1, 0);
+    assert_ptr_equal(restores("archive"), node.last);
+}
+
+TEST_WITH(test_a_cluster_is_confirmed_only_once_it_restores, setup, teardown)
+{
+    rounds(1, 0);
+    found(0xb);
+    snapshot();
+    compact(node.last->index);
+    remove_snapshot(0);
+    assert_int_not_equal(run_as(0, 0xb), 0);
+    assert_int_equal(access(FOLDER "/superseded", F_OK), -1);
+}
+
+static void tie(uint64_t index)
+{
+    sh_exited(sh_run("touch node/tied-%" PRIu64, index), 0);
+}
+
+TEST_WITH(test_a_tie_leaves_only_the_oldest_snapshot_confirmed, setup, teardown)
+{
+    struct rguard_backup_info info = {.size = sizeof info};
+    rounds(4, 0);
+    const size_t pieces = sh_count_names(FOLDER, "log-");
+    tie(node.last->index + 1);
+    assert_int_equal(run_as(2, 0), RGUARD_EREFUSED);
+    has_said("in a tie");
+    assert_int_equal(sh_count_names(FOLDER, "log-"), pieces);
+    assert_int_equal(rguard_backup_save("node", "backup", &info, NULL, 0), 0);
+    assert_int_equal(info.snapshot_index, node.snapshots[0]);
+    sh_exited(sh_run("rm -r archive"), 0);
+    runs(2);
+    assert_int_equal(sh_count_names(FOLDER, "snapshot-"), 1);
+}
+
+TEST_WITH(test_a_tie_before_all_snapshots_leaves_none_confirmed, setup, teardown)
+{
+    snapshot();
+    compact(node.last->index);
+    tie(node.last->index);
+    assert_int_equal(run_as(0, 0), RGUARD_EREFUSED);
+    has_said("no peer has confirmed");
+    assert_int_equal(rguard_backup_save("node", "backup", NULL, NULL, 0), -ENODATA);
+}
+
+/* ---- what a run asks of the kernel ----------------------------------------------------------- */
+
+static bool starts_node;
+static unsigned starts, refusals;
+
+/* Each time that a lock has been taken, this may let the node start. */
+int flock(int fd, int operation)
+{
+    const int rv = (int)syscall(SYS_flock, fd, operation), error = errno;
+    if (starts_node) {
+        struct wal_lock *lock = NULL;
+        starts_node = false;
+        starts++;
+        refusals += rguard__wal_take_lock("node", &lock) != 0;
+        rguard__wal_drop_lock(lock);
+        starts_node = true;
+    }
+    errno = error;
+    return rv;
+}
+
+TEST_WITH(test_a_node_may_start_at_any_moment_of_a_run, setup, teardown)
+{
+    close_node();
+    starts_node = true;
+    const int rv = run_as(0, 0), saved = rguard_backup_save("node", "backup", NULL, NULL, 0);
+    starts_node = false;
+    assert_true(rv == RGUARD_EREFUSED && saved == 0 && starts > 0);
+    has_said("does not run");
+    assert_int_equal(refusals, 0);
+}
+
+TEST_WITH(test_a_node_that_holds_nothing_but_its_flock_runs, setup, teardown)
+{
+    close_node();
+    const int fd = open("node/lock", O_RDWR);
+    assert_int_equal(flock(fd, LOCK_EX), 0);
+    runs(0);
+    close(fd);
+}
+
+static struct
+{
+    const char *folder;
+    bool is_synced, is_relied_on;
+} watched;
+
+/* Finds out whether the watched folder is synced before the first file of an archive is. */
+int fsync(int fd)
+{
+    struct stat own, other;
+    if (watched.folder != NULL && fstat(fd, &own) == 0 && stat(watched.folder, &other) == 0) {
+        watched.is_synced |= own.st_ino == other.st_ino && !watched.is_relied_on;
+        watched.is_relied_on |= S_ISREG(own.st_mode);
+    }
+    return (int)syscall(SYS_fsync, fd);
+}
+
+/* They may come from a run that was killed, or from mkdir. */
+TEST_WITH(test_the_names_that_a_run_finds_are_made_durable, setup, teardown)
+{
+    runs(0);
+    for (const char *const *name = (const char *[]){".", "archive", FOLDER, NULL}; *name; name++) {
+        watched = (typeof(watched)){.folder = *name};
+        runs(0);
+        watched.folder = NULL;
+        assert_true(watched.is_synced);
+    }
 }
 
 int main(void)

@@ -55,8 +55,10 @@ bool rguard__wal_lock_is_held(struct wal_lock *lock);
 /* Takes @lock in a forked child. Returns RGUARD_ELOCKED if another process has it, or has used the log since
  * the fork, or if @has_changed says so under the lock. The first call waits up to a second for the parent to end. */
 int rguard__wal_inherit_lock(struct wal_lock *lock, bool (*has_changed)(void *user), void *user);
-/* Tells whether some process has the lock of @dir. It creates no file. */
+/* Tells whether some process has the lock of @dir. It creates no file, but refuses a writer that starts at that moment. */
 bool rguard__wal_is_locked(const char *dir);
+/* Does the same without hindering anybody. It misses a writer of release 0.9 in another container. */
+bool rguard__wal_shows_writer(const char *dir);
 /* Releases and frees @lock, which may be NULL. */
 void rguard__wal_drop_lock(struct wal_lock *lock);
 

@@ -3,6 +3,8 @@
  *
  * Invariant: a writer holds two flock() locks. One is on the directory itself, which nobody
  * removes. The other is on the file `lock` in it, which operators may delete as stale.
+ * Only by taking such a lock can one test it. So a writer also has a *sign* on the directory: an
+ * fcntl() lock that excludes nobody.
  *
  * The locks end with the process that holds them. They belong to open files, which a forked child
  * shares. So a child closes its copies first of all, and does not keep others out if it outlives
@@ -24,8 +26,10 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/file.h>
 #include <sys/stat.h>
+#include <sys/sysmacros.h>
 #include <unistd.h>
 
 /* A program that uses only the log never restarts in place, and need not link that code. */
@@ -115,11 +119,18 @@ static int lock(int fd)
     return 0;
 }
 
+static void set_sign(int dir, short type)
+{
+    const struct flock all = {.l_type = type};
+    (void)fcntl(dir, F_OFD_SETLK, &all);
+}
+
 static int lock_both(struct wal_lock *l)
 {
     if (lock(l->dir) == RGUARD_ELOCKED) {
         return RGUARD_ELOCKED;
     }
+    set_sign(l->dir, F_RDLCK);
     /* Not every file system can lock a directory. There the lock on the file has to suffice. */
     l->file = rguard__fd_above_streams(
         openat(l->dir, RGUARD_FILE_LOCK, O_RDWR | O_CREAT | O_CLOEXEC | O_NOCTTY, 0600));
@@ -129,6 +140,7 @@ static int lock_both(struct wal_lock *l)
 /* A child of vfork() or posix_spawn() runs no fork handler, and may share the files for a while. So closing is not enough. */
 static void unlock_both(struct wal_lock *l)
 {
+    set_sign(l->dir, F_UNLCK);
     (void)flock(l->file, LOCK_UN);
     (void)flock(l->dir, LOCK_UN);
     close_file(l);
@@ -247,6 +259,44 @@ bool rguard__wal_is_locked(const char *dir)
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/" RGUARD_FILE_LOCK, dir);
     return is_locked(dir) || is_locked(path);
+}
+
+static bool has_sign(const char *dir)
+{
+    struct flock all = {.l_type = F_WRLCK};
+    const int fd = open_dir(AT_FDCWD, dir);
+    const bool has = fd >= 0 && fcntl(fd, F_OFD_GETLK, &all) == 0 && all.l_type != F_UNLCK;
+    if (fd >= 0) {
+        close(fd);
+    }
+    return has;
+}
+
+/* The kernel lists only the locks of processes in the caller's pid namespace. */
+static bool is_listed(const char *path)
+{
+    struct stat st;
+    char file[64], line[256];
+    FILE *all = stat(path, &st) == 0 ? fopen("/proc/locks", "re") : NULL;
+    if (all == NULL) {
+        return false;
+    }
+    snprintf(file, sizeof file, " %02x:%02x:%llu ", major(st.st_dev), minor(st.st_dev),
+             (unsigned long long)st.st_ino);
+    bool is = false;
+    while (!is && fgets(line, sizeof line, all) != NULL) {
+        is = strstr(line, file) != NULL && strstr(line, " WRITE ") != NULL;
+    }
+    (void)fclose(all);
+    return is;
+}
+
+bool rguard__wal_shows_writer(const char *dir)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/" RGUARD_FILE_LOCK, dir);
+    /* There is no sign where a directory cannot be locked, or from release 0.9. */
+    return has_sign(dir) || is_listed(path);
 }
 
 void rguard__wal_drop_lock(struct wal_lock *lock)
