@@ -317,11 +317,6 @@ static enum command command_of(int n, char **words)
 /* Returns GO_ON if the options in @a suit @command, and otherwise the exit code. */
 static int check_options(const struct args *a, enum command command)
 {
-    if (command == COMMANDS) {
-        return misused("usage",
-                       "save DIR FILE, archive DIR FOLDER, check FILE..., list FILE, "
-                       "restore FILE... DIR, export [BACKUP...] BUNDLE FILE or metrics FOLDER");
-    }
     if (command != SAVE && command != RESTORE && a->how.start == RGUARD_FROM_OLDEST) {
         return misused("--oldest", "only with save and restore");
     }
@@ -336,6 +331,11 @@ static int check_options(const struct args *a, enum command command)
     }
     if (a->how.is_stopped && a->to.last_index != 0) {
         return misused("--stopped", "asks for every write, so it excludes --to-index");
+    }
+    if (command == COMMANDS) {
+        return misused("usage",
+                       "save DIR FILE, archive DIR FOLDER, check FILE..., list FILE, "
+                       "restore FILE... DIR, export [BACKUP...] BUNDLE FILE or metrics FOLDER");
     }
     if (command == RESTORE) {
         return a->to.id == 0 || a->to.n_peers == 0 ? misused("restore", "needs --id and --peers")
