@@ -88,7 +88,7 @@ void rguard__divergence_found(rguard_replica *rep)
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "cannot note that yet: %s", rguard_strerror(rv));
     }
-    rguard__tie_lost(rep);
+    rguard__tie_forget(rep);
     struct rguard_digests *d = &rep->apply.digests;
     /* The comparison that has just ended has the first result. Later ones come from the rebuilds. */
     if (d->diverged_at != rep->node.divergence.index) {

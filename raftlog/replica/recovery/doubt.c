@@ -50,25 +50,6 @@ const char *rguard__doubt_awaits(const rguard_replica *rep)
     return d->turn.since_ms != 0 ? "its turn" : "the check of its snapshot";
 }
 
-bool rguard__state_is_in_doubt(const rguard_replica *rep)
-{
-    return rguard__is_contested(&rep->peers) || rguard__durable_is_in_doubt(&rep->apply);
-}
-
-bool rguard__state_answers_nobody(const rguard_replica *rep)
-{
-    const struct rguard_divergence *d = &rep->node.divergence;
-    /* No rebuild cures the result of a regression, so it would show for as long as this build runs. */
-    if (d->other_build != 0) {
-        return true;
-    }
-    /* A peer has contradicted the rebuilt state too. */
-    if (d->index != 0 && rep->peers.probation.told) {
-        return true;
-    }
-    return rguard__state_is_in_doubt(rep);
-}
-
 /* A leader in doubt takes no request. It stays while no follower could serve, because it can reject an entry. */
 void rguard__give_way_in_doubt(rguard_replica *rep)
 {

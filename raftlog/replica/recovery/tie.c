@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file has a party to a tie save its state and rebuild it. tie.h has the rules.
  *
- * A rebuild is a restart, so markers hold the tie, and the build that has rebuilt. The saved state is the newest snapshot.
- * It counts as doubted from the rebuild on, and no load deletes it while the tie's marker is there.
- *
  * Tests: tests/unit/test_tie_steps.c, tests/integration/test_tie.c and test_tied_cluster.py, and
  * tests/sim/schedules/tie_*.sched. */
 #include "guard/support/testing.h"
@@ -63,7 +60,7 @@ const char *rguard__tie_awaits(enum rguard_tie_step step)
     return words[step];
 }
 
-/* ---- the saved state ------------------------------------------------------------------------- */
+/* ---- the rebuild ----------------------------------------------------------------------------- */
 
 /* No marker has the number 0. */
 static uint64_t build_number(const rguard_replica *rep)
@@ -71,51 +68,12 @@ static uint64_t build_number(const rguard_replica *rep)
     return rep->node.build | 1;
 }
 
-/* Tells whether the directory keeps snapshots that the present state does not come from. */
-static bool holds_saved_state(const rguard_replica *rep)
-{
-    return rguard__marker(&rep->node, RGUARD_MARKER_TIED) != 0 &&
-           rguard__marker(&rep->node, RGUARD_MARKER_DOUBTED) != 0;
-}
-
 static bool has_saved(const rguard_replica *rep)
 {
-    return holds_saved_state(rep) || (rguard__first_withheld(&rep->storage) != 0 &&
-                                      rguard__snapshot_index(rep->raft) >= rep->peers.tie.index);
+    return rguard__tie_holds_saved(rep) ||
+           (rguard__first_withheld(&rep->storage) != 0 &&
+            rguard__snapshot_index(rep->raft) >= rep->peers.tie.index);
 }
-
-void rguard__tie_load(rguard_replica *rep)
-{
-    const bool is_rebuilt =
-        holds_saved_state(rep) && rguard__marker(&rep->node, RGUARD_MARKER_REBUILT) != 0;
-    rguard__tie_resume(&rep->peers, rguard__marker(&rep->node, RGUARD_MARKER_TIED), is_rebuilt);
-    rep->party.saved = holds_saved_state(rep) ? rguard__snapshot_in_log(&rep->storage) : 0;
-}
-
-void rguard__tie_retain(const rguard_replica *rep, struct rguard_put *put)
-{
-    if (rep->party.step == RGUARD_TIE_SAVES) {
-        rguard__put_retains_base(put, rguard__base_before(&rep->storage, rep->peers.tie.index));
-    }
-}
-
-bool rguard__tie_replays(const rguard_replica *rep)
-{
-    return holds_saved_state(rep) && !rguard__has_applied(rep, rep->party.saved);
-}
-
-bool rguard__tie_bars_snapshot(const rguard_replica *rep)
-{
-    if (rguard__tie_replays(rep)) {
-        return true;
-    }
-    /* A peer that gets a state may decide the tie, and the log must stay bounded. */
-    const bool is_needed = (rep->schedule.reasons >> RGUARD_SNAPSHOT_PEER_WAITS & 1) != 0 ||
-                           rep->full.now || rguard__compaction_overdue(&rep->storage);
-    return rep->peers.tie.index != 0 && holds_saved_state(rep) && !is_needed;
-}
-
-/* ---- the rebuild ----------------------------------------------------------------------------- */
 
 static bool is_at_rest(const rguard_replica *rep)
 {
@@ -178,7 +136,7 @@ static void rebuild(rguard_replica *rep)
 static bool has_failed(const rguard_replica *rep)
 {
     /* A suspect judges its own replay. */
-    if (!holds_saved_state(rep) || rguard__suspect_replays(rep)) {
+    if (!rguard__tie_holds_saved(rep) || rguard__suspect_replays(rep)) {
         return false;
     }
     return rguard__awaits_state(rep) ||
@@ -233,27 +191,18 @@ static void take_step(rguard_replica *rep)
 
 /* ---- the end of a tie ------------------------------------------------------------------------ */
 
-void rguard__tie_lost(rguard_replica *rep)
-{
-    /* A marker that is left of "once" would cost a later tie its rebuild, so it goes first. */
-    if (rguard__marker(&rep->node, RGUARD_MARKER_TIED) != 0) {
-        rguard__marker_drop(&rep->node, RGUARD_MARKER_REBUILT);
-        rguard__marker_drop(&rep->node, RGUARD_MARKER_TIED);
-    }
-}
-
 /* The saved state may be the wrong one, so it goes once a majority has confirmed its replacement. */
 static void tidy_up(rguard_replica *rep)
 {
     rep->party.step = RGUARD_TIE_NONE;
     rep->party.turn = (struct rguard_turn_wait){};
-    if (holds_saved_state(rep) && !rguard__suspect_replays(rep)) {
+    if (rguard__tie_holds_saved(rep) && !rguard__suspect_replays(rep)) {
         if (rguard__tie_replays(rep) || rguard__stores_snapshot(rep->raft)) {
             return;
         }
         rguard__drop_doubted_snapshots(&rep->storage, rguard__snapshot_index(rep->raft));
     }
-    rguard__tie_lost(rep);
+    rguard__tie_forget(rep);
 }
 
 void rguard__tie_tick(rguard_replica *rep)

@@ -54,19 +54,24 @@ struct rguard_party
 
 /* Returns the next step of a party to a tie. It does no I/O. */
 enum rguard_tie_step rguard__tie_next(struct rguard_tie_facts f);
-/* Takes over the tie of the last process. Call it before libraft starts. */
-void rguard__tie_load(rguard_replica *rep);
+/* Returns the words for what a party waits for. */
+const char *rguard__tie_awaits(enum rguard_tie_step step);
 /* Takes the next step in a tie, or tidies up after one. Call it at every tick. */
 void rguard__tie_tick(rguard_replica *rep);
-/* Forgets the tie, because a majority has decided against this replica. */
-void rguard__tie_lost(rguard_replica *rep);
+
+/* ---- tie_record.c ---------------------------------------------------------------------------- */
+
+/* Takes over the tie of the last process. Call it before libraft starts. */
+void rguard__tie_load(rguard_replica *rep);
+/* Removes the markers of a tie that is decided. */
+void rguard__tie_forget(rguard_replica *rep);
 /* If @put is the saved state, has it keep the snapshot and the log for the rebuild, even on a short disk. */
 void rguard__tie_retain(const rguard_replica *rep, struct rguard_put *put);
+/* Tells whether the directory keeps a saved state that the present one does not come from. */
+bool rguard__tie_holds_saved(const rguard_replica *rep);
 /* Tells whether a rebuild has yet to reach the saved state. */
 bool rguard__tie_replays(const rguard_replica *rep);
 /* Tells whether no snapshot may begin, because it would push out the saved state. */
 bool rguard__tie_bars_snapshot(const rguard_replica *rep);
-/* Returns the words for what a party waits for. */
-const char *rguard__tie_awaits(enum rguard_tie_step step);
 
 #endif

@@ -71,7 +71,9 @@ WRAP(void, rguard__snapshot_drop_after, struct rguard_storage *st, uint64_t inde
 {
     struct node *n = guarded_running();
     /* An engine in memory starts with the empty state, without a load. */
-    const bool starts_empty = index == 0 && n->booting;
+    const bool starts_empty =
+        index == 0 &&
+        (n->booting || (rguard__snapshot_index(n->raft) == 0 && n->remedies.has_state));
     const bool is_rejected = replica_of(n)->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED;
     const char *name;
     for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
