@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Replicas compare the digests of their states: periodically, on probation after a rollback, and
- * before a snapshot is stored. digest.c and confirmation.c have the rules. */
+ * before a snapshot is stored. digest.c, probation.c and confirmation.c have the rules. */
 #ifndef RGUARD_RAFTLOG_PROTOCOL_DIGEST_H
 #define RGUARD_RAFTLOG_PROTOCOL_DIGEST_H
 
@@ -95,6 +95,17 @@ void rguard__digest_queries_process(struct rguard_peers *ps);
 void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index);
 /* Asks every other member for its digest at @index. */
 void rguard__digest_query_all(struct rguard_peers *ps, uint64_t index);
+/* Does the same, and starts the timer for asking again. */
+void rguard__digest_query_and_retry(struct rguard_peers *ps, uint64_t index);
+/* Keeps @heard in the record of its sender, if that is a voter. */
+void rguard__digest_reply_keep(struct rguard_peers *ps, enum rguard_digest_use use,
+                               struct rguard_digest_reply heard);
+/* These return and forget the replies that are kept for @use. */
+struct rguard_digest_replies rguard__digest_replies(const struct rguard_peers *ps,
+                                                    enum rguard_digest_use use);
+void rguard__digest_replies_forget(struct rguard_peers *ps, enum rguard_digest_use use);
+/* Lets the voters decide about @own, with which a peer disagrees. */
+void rguard__put_to_voters(struct rguard_peers *ps, struct rguard_digest_at own);
 /* Returns true if a connected member has another digest, and no member has had this replica's
  * digest at that entry or a later one. */
 bool rguard__has_disputer(const struct rguard_peers *ps);

@@ -85,9 +85,9 @@ static void compare(struct run *r)
     const uint64_t index = MIN(MAX(end.index, r->from.base), r->from.committed),
                    term = rguard__source_term(&r->from, index);
     /* Both entries are committed, and terms never fall in a log. */
-    r->has_forked =
-        term != 0 && end.term != 0 &&
-        ((index <= end.index && term > end.term) || (index >= end.index && term < end.term));
+    const bool term_falls =
+        (index <= end.index && term > end.term) || (index >= end.index && term < end.term);
+    r->has_forked = term != 0 && end.term != 0 && term_falls;
     FOR_EACH_FILE (f, a) {
         struct rguard_backup b = {.verb = NULL};
         if (f->error == 0 &&
@@ -156,10 +156,10 @@ static const struct rguard_archive_file *last_snapshot(const struct run *r)
         a.rejections.n--;
     }
     FOR_EACH_FILE (f, &a) {
-        if (rguard__archive_may_begin(&a, f) &&
-            rguard__rejected_in(&r->from.rejections, f->last) == 0 &&
-            rguard__archive_reach(&a, f->last) >= r->from.base &&
-            (best == NULL || best->is_unconfirmed || !f->is_unconfirmed)) {
+        const bool is_usable = rguard__archive_may_begin(&a, f) &&
+                               rguard__rejected_in(&r->from.rejections, f->last) == 0;
+        const bool is_better = best == NULL || best->is_unconfirmed || !f->is_unconfirmed;
+        if (is_usable && is_better && rguard__archive_reach(&a, f->last) >= r->from.base) {
             best = f;
         }
     }
@@ -255,8 +255,9 @@ static int add_committed(struct run *r)
     FOR_EACH_FILE (f, a) {
         /* The entries before a snapshot may have been deleted on purpose. */
         const bool is_obsolete = f->last == 0 && last_snapshot(r) != f;
-        if (f->kind != RGUARD_ARCHIVE_TAIL && f->last >= r->from.base &&
-            f->last < r->from.committed && !is_obsolete && !is_continued(a, f->last)) {
+        const bool is_in_log = f->last >= r->from.base && f->last < r->from.committed;
+        if (f->kind != RGUARD_ARCHIVE_TAIL && is_in_log && !is_obsolete &&
+            !is_continued(a, f->last)) {
             const struct rguard_log_end after = {f->info.last_term, f->last};
             const int rv = rguard__archive_write_log(&r->writer, RGUARD_ARCHIVE_PIECE, after,
                                                      r->from.committed);
