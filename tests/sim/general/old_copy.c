@@ -79,6 +79,10 @@ static void put_back(struct node *n, enum volume volume, vtime after)
     n->remedies.database = DATABASE_IS_UNJUDGED;
     /* The copy has the damage of its time, and no evidence of it. */
     n->victim.extent = MAX((unsigned)n->victim.extent, c->extent);
+    /* An older log does not know either that the present database was given up for its damage. */
+    if (volume == LOG_VOLUME && n->victim.is_chosen && n->victim.extent == DAMAGE_IS_GONE) {
+        n->victim.extent = DAMAGE_IS_IN_STATE;
+    }
     if (volume != DATABASE_VOLUME) {
         w->has_old_copy = c->is_back = true;
         n->had = MAX(n->had, n->promise.last);
