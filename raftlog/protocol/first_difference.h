@@ -16,8 +16,8 @@ struct rguard_first_difference
     /* The digests are known to be equal at the entry @same, unless that is 0, and to differ at @other. */
     uint64_t same, other;
     uint64_t floor; /* Nothing more can be learned about the entries up to this one. */
-    uint64_t
-        asked; /* The peer has yet to give its digest at this index; 0 once the search is over. */
+    /* The peer has yet to give its digest at this index; 0 once the search is over. */
+    uint64_t asked;
     struct rguard_timeout time;
 };
 

@@ -16,8 +16,8 @@ struct rguard_digest_reply
     bool known; /* False if the peer no longer remembers its digest at that index. */
     /* This is the peer's build if that is known to differ from this replica's, and otherwise 0. */
     uint64_t other_build;
-    bool
-        has_copies; /* True if other peers may have this digest only as copies of this peer's state. */
+    /* True if other peers may have this digest only as copies of this peer's state. */
+    bool has_copies;
 };
 
 /* The list holds one reply for each peer that is to be counted. */

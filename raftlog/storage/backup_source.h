@@ -27,8 +27,8 @@ struct rguard_source
     uint64_t node;
     /* The log has the entries after @base, up to @last. Those up to @committed are known to be committed. */
     uint64_t base, committed, last;
-    uint64_t
-        contested; /* A tie concerns the snapshots from this index on. It is UINT64_MAX without one. */
+    /* A tie concerns the snapshots from this index on. It is UINT64_MAX without one. */
+    uint64_t contested;
     struct rguard_rejection_list rejections;
     struct rguard__mitigations mitigations;
 };

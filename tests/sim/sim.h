@@ -231,8 +231,8 @@ struct node
     bool was_recovering; /* After its last event the node still lacked data that it had lost. */
     uint64_t build;   /* The present process runs this build. Only 0 gives the model's results. */
     bool always_errs; /* The node applies every entry wrongly until the faults end. */
-    bool
-        has_always_erred; /* It did so until the faults ended, and has not been restarted for that. */
+    /* It did so until the faults ended, and has not been restarted for that. */
+    bool has_always_erred;
     /* After its last event the node was marked as diverged at this entry, or 0. */
     uint64_t diverged_at;
     bool on_probation;      /* It has been rolled back, and no peer has agreed with it since. */

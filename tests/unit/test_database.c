@@ -435,7 +435,7 @@ static unsigned timeouts_to_rebuild(uint8_t kind, unsigned until, bool stays)
             disconnect(2);
         }
         assert_false(ends_process(rguard__database_tick));
-        if (rep->recovery.doubt.has_turn) {
+        if (rep->recovery.doubt.turn.has_turn) {
             assert_true(ends_process(rguard__database_tick));
             return n;
         }

@@ -125,8 +125,8 @@ struct st_reply
     /* These words name the checks that the node does without. The text is NULL if the reply lacks it. */
     const char *unchecked;
     uint64_t outdated; /* A leader refuses newer commands because of the member with this id. */
-    uint64_t
-        will_rebuild; /* This is 1 if the node is in a tie, and has yet to rebuild its state. */
+    /* This is 1 if the node is in a tie, and has yet to rebuild its state. */
+    uint64_t will_rebuild;
     /* A stand-in (net/stand_in.h) says for how long the loop has been held, and what it is doing. The rest
      * of its reply is old. */
     uint64_t held_ms;
