@@ -15,8 +15,9 @@
     (BIT(THRESHOLD) | BIT(LOG_SIZE) | BIT(LOG_OVERDUE) | BIT(LONG_REPLAY) | BIT(INTERIM) | \
      BY_CHOICE)
 #define BY_CHOICE (BIT(LOG_ON_DISK) | BIT(CHEAPER_LOAD))
-#define URGENT \
-    (BIT(LOG_OVERDUE) | BIT(DISK_FULL) | BIT(FREES_SPACE) | BIT(PEER_WAITS) | BIT(PLANNED))
+#define URGENT                                                                               \
+    (BIT(LOG_OVERDUE) | BIT(DISK_FULL) | BIT(FREES_SPACE) | BIT(PEER_WAITS) | BIT(PLANNED) | \
+     BIT(TIE))
 
 /* This is the table of the product, read by its columns. */
 static const struct
