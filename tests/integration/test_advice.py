@@ -29,16 +29,16 @@ class Remedies(StatusTest):
                                   if t["code"] == "tie" and "Fix" in t["remedy"]])[0])
 
     def test_a_fix_ends_a_tie(self) -> None:
-        nodes = self.cluster()
+        nodes = self.cluster(RESTARTS="1")
         nodes[0].send("4")
         remedy = self.remedy_of_lasting_tie(nodes[0])
         self.assertIn("Restart each member with the fix", remedy)
-        self.deploy(nodes, nodes, FIXED="1")
+        self.deploy(nodes, nodes, FIXED="1", RESTARTS="1")
         self.assertEqual([node.send("?") for node in self.healthy(nodes)], ["4"] * 3)
 
     @lengthy
     def test_a_new_cluster_ends_a_tie_without_a_fix(self) -> None:
-        chosen, *others = nodes = self.cluster()
+        chosen, *others = nodes = self.cluster(RESTARTS="1")
         chosen.send("4")
         command = command_in(self.remedy_of_lasting_tie(chosen))
         for node in nodes:

@@ -200,7 +200,8 @@ class Hosts(ClusterTest):
                 shutil.rmtree(str(host.id))
             self.start(some, 3)
             stays(lambda: not self.works(1), "no group", 1)
-        until(lambda: "group 1: this group has had data" in self.hosts[0].log.read_text())
+        # If the last host was leading the group, it has called the others before it was emptied too.
+        until(lambda: re.search("group 1: (this group has had data|there is a cluster)", self.hosts[0].log.read_text()))
         Cluster(self.hosts).kill()
         for host in self.hosts:
             shutil.rmtree(str(host.id))
