@@ -120,7 +120,7 @@ struct reading
     const struct rguard_backup_sink *sink; /* This may be NULL. */
     struct rguard_backup *whole;
     struct rguard_backup file; /* This is the file that is being read. */
-    bool has_state;
+    bool has_snapshot;
     bool has_failed;          /* True if a file could not be read. */
     struct rguard_log_end at; /* The entries up to this one have been passed on. */
 };
@@ -133,10 +133,10 @@ static int pass_state(void *reading, const struct rguard_backup *b, rguard_strea
     if (own.snapshot_index == r->at.index && own.snapshot_term != r->at.term) {
         return RGUARD_EREFUSED;
     }
-    if (r->has_state) {
+    if (r->has_snapshot) {
         return 0;
     }
-    r->has_state = true;
+    r->has_snapshot = true;
     r->whole->form = b->form;
     r->whole->recorded = b->recorded;
     if (own.snapshot_bytes != r->whole->info.snapshot_bytes) {
@@ -335,7 +335,7 @@ static struct rguard_archive_file *next_log(const struct rguard_archive *a, uint
 int rguard__archive_list(struct rguard_archive *a, const struct rguard_backup_sink *sink)
 {
     struct rguard_backup whole = {.verb = NULL};
-    struct reading r = {.archive = a, .sink = sink, .whole = &whole, .has_state = true};
+    struct reading r = {.archive = a, .sink = sink, .whole = &whole, .has_snapshot = true};
     int rv = 0;
     for (struct rguard_archive_file *f; rv == 0 && (f = next_log(a, r.at.index)) != NULL;) {
         /* After a gap, the entries go on where this file begins. */

@@ -40,7 +40,6 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("findings_hold_queries", "held_queries");
     rests_on("broken_member_is_still_heard", "unnoticed_cut");
     rests_on("copy_hashes_rot_anew", "latent_damage");
-    rests_on("slow_member_must_confirm", "slow_majority");
     rests_on("all_learn_of_misuse_alone", "unwarned");
     rests_on("mistyped_founder_is_damaged", "wrong_address");
     rests_on("known_members_have_left", "unknown_members");
@@ -73,6 +72,7 @@ TEST(cases_close_to_a_limit_recover_by_themselves)
     skip_if_brief();
     needs_no("only_lost_member_has_applied", "maybe_applied");
     needs_no("holders_are_cut_apart", "no_peer");
+    needs_no("slow_member_must_confirm", "slow_majority");
     needs_no("old_build_without_notice", "no_notice");
     needs_no("finding_uses_up_try", "maybe_applied");
     needs_no("rejection_outdates_snapshot", "forced_rejection");

@@ -16,9 +16,8 @@ static void check(unsigned voters, bool votes, unsigned choices)
     for (unsigned peer = 1; peer + votes <= voters; peer++, choices /= CHOICES) {
         const unsigned c = choices % CHOICES;
         /* The digest in a reply that knows none must count neither for this replica nor against. */
-        const struct rguard_digest_reply r = {peer, 7, c < FORGOTTEN ? c : peer % 2, c < FORGOTTEN,
-                                              0,
-                                              false};
+        const struct rguard_digest_reply r = {peer,          7, c < FORGOTTEN ? c : peer % 2,
+                                              c < FORGOTTEN, 0, false};
         n[c]++;
         all.each[all.n] = r;
         all.n += c != SILENT;
