@@ -112,8 +112,11 @@ class DB final : public detail::RefusingDB
     rocksdb::Iterator *NewIterator(const ReadOptions &options, Handle *handle) override
     {
         Scope *const running = scope();
+        if (running == nullptr) {
+            return rocksdb::NewErrorIterator(outside("NewIterator"));
+        }
         size_t place = 0;
-        const Status status = running != nullptr ? find(handle, place) : outside("NewIterator");
+        const Status status = find(handle, place);
         return status.ok() ? detail::Iterator::make(*running, options, place)
                            : rocksdb::NewErrorIterator(status);
     }
