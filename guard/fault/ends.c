@@ -101,13 +101,18 @@ void rguard__ends_open(struct rguard__ends *e, char *path, uint64_t build, bool 
 {
     struct file f = {.crc = 0};
     const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    bool was_stopped = false;
     if (fd >= 0) {
-        (void)!read(fd, &f, sizeof f);
+        char mark;
+        was_stopped = read(fd, &f, sizeof f) == (ssize_t)sizeof f && read(fd, &mark, 1) == 1;
         close(fd);
     }
     *e = (struct rguard__ends){.path = path, .pid = getpid(), .fd = -1, .record.build = build};
-    if (f.crc == rguard_crc32c(0, &f.record, sizeof f.record) &&
-        (same_program || f.record.build == build)) {
+    const bool is_valid = f.crc == rguard_crc32c(0, &f.record, sizeof f.record);
+    if (is_valid && was_stopped) {
+        e->stopped_in = f.record.running[TASK(LOAD)];
+    }
+    if (is_valid && !was_stopped && (same_program || f.record.build == build)) {
         e->record = f.record;
     } else if (fd >= 0) {
         (void)unlink(path);

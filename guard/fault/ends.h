@@ -65,6 +65,8 @@ struct rguard__ends
     uint64_t first, last, queries;
     /* True once the process is ending, so that no further call is written down. */
     bool is_final;
+    /* The last process was asked to stop during this call of a load. That counts against nothing. */
+    struct rguard__call stopped_in;
 };
 
 /* A start knows this about the last run. */

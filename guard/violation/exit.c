@@ -4,6 +4,7 @@
 
 #include "guard/support/support.h"
 
+#include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
 #include <string.h>
@@ -170,8 +171,16 @@ void rguard__exit_note_load(const char *file)
 
 void rguard__exit_spare_load(void)
 {
-    if (loading_process == getpid()) {
+    if (loading_process != getpid()) {
+        return;
+    }
+    const int fd = open(file_of_load, O_WRONLY | O_APPEND | O_CLOEXEC);
+    /* The next start then cannot say where this process was stopped, but blames nothing either. */
+    if (fd < 0 || write(fd, "", 1) != 1) {
         (void)unlink(file_of_load);
+    }
+    if (fd >= 0) {
+        close(fd);
     }
 }
 

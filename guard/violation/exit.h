@@ -107,7 +107,8 @@ void rguard__exit_after_fork(void);
 /* Notes that @file records a running load, or with NULL that the load has returned. Only a lone replica records
  * its loads, so there is one at a time. */
 void rguard__exit_note_load(const char *file);
-/* Removes that file, so that a stop which was asked for does not count against the snapshot. This is signal-safe. */
+/* Appends a byte to that file, so that a stop which was asked for does not count against the snapshot. This is
+ * signal-safe. */
 void rguard__exit_spare_load(void);
 
 #endif

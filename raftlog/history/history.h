@@ -56,6 +56,8 @@ void rguard__life_open(struct rguard_node *node, const char *dir);
 /* Records how the last process has ended, by its @crash record and its counted @end, and that this one starts. */
 void rguard__life_begins(const struct rguard_node *node, const struct rguard__crash *crash,
                          struct rguard__end end);
+/* Records that the last process was stopped during this @call of a load, unless there is none. */
+void rguard__life_was_stopped(const struct rguard_node *node, struct rguard__call call);
 /* Records that the start has failed with the message @why, which may be NULL, and returns @error. */
 int rguard__life_fails(const struct rguard_node *node, int error, const char *why);
 /* Records the stop and closes the history, unless that belongs to the node's host. */

@@ -106,6 +106,22 @@ static bool record_last_end(const struct rguard_node *node, const struct rguard_
     return has_crashed || end.count > 0;
 }
 
+void rguard__life_was_stopped(const struct rguard_node *node, struct rguard__call call)
+{
+    if (call.callback == RGUARD__CALLBACK_NONE) {
+        return;
+    }
+    rguard__say_as(node, "stopped", RGUARD_LOG_WARN,
+                   "its last process was stopped in %s; if a supervisor has done that, the load "
+                   "hangs or needs a longer timeout",
+                   rguard__callback_name(call.callback));
+    /* This process may hang in the same call. */
+    if (node->env.recorder != NULL) {
+        rguard__recorder_start(node->env.recorder);
+        rguard__recorder_flush(node->env.recorder);
+    }
+}
+
 void rguard__life_begins(const struct rguard_node *node, const struct rguard__crash *crash,
                          struct rguard__end end)
 {

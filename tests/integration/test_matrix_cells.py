@@ -40,5 +40,7 @@ class Cells(Rows):
             Row("plain:snapshot:slow:follower:once", brief=True),
             Row("view:view_write:hang:follower:once", brief=True),
             Row("disk:commit:abort:all:once", brief=True),
+            Row("concurrent:load:hang:all:once:down", brief=True),
+            Row("disk:apply:stack:follower:lasting:down"),
             Row("rocksdb:storage:full:follower:seconds", brief=True),
             Row("rocksdb:command:huge:all:lasting", history="rejected", brief=True)]

@@ -2,6 +2,7 @@
 /* The count of ends (guard/fault/ends.h). Each run is a real process, which is killed in a call. */
 
 #include "guard/fault/call.h"
+#include "guard/violation/exit.h"
 
 #include <signal.h>
 #include <stdio.h>
@@ -56,6 +57,24 @@ static struct rguard__end last_end(void)
     const struct rguard__end end = start(false);
     rguard__ends_close(&g.ends);
     return end;
+}
+
+TEST_WITH(a_stop_in_a_load_is_named_and_counts_against_nothing, fresh, fresh)
+{
+    int status;
+    if (fork() == 0) {
+        (void)start(false);
+        (void)rguard__call_begin(&g, RGUARD__CALLBACK_RESTORE, LAST);
+        rguard__exit_spare_load();
+        raise(SIGKILL);
+    }
+    assert_true(wait(&status) > 0);
+    assert_int_equal(start(false).count, 0);
+    assert_int_equal(g.ends.stopped_in.callback, RGUARD__CALLBACK_RESTORE);
+    rguard__ends_close(&g.ends);
+    (void)start(false);
+    assert_int_equal(g.ends.stopped_in.callback, RGUARD__CALLBACK_NONE);
+    rguard__ends_close(&g.ends);
 }
 
 TEST_WITH(a_kill_counts_against_each_callback_but_not_after_it, fresh, fresh)
