@@ -320,11 +320,11 @@ static uint64_t cost(const struct raft_entry *e)
 }
 
 /* Returns how many of the entries in @a fit into so many bytes of free @space. They leave the block that an
- * install needs, since that would otherwise take a new segment. */
+ * install needs, since that would otherwise take a new segment, and the two that may follow their own. */
 static unsigned that_fit(const rguard_replica *rep, const struct raft_append_entries *a,
                          uint64_t space)
 {
-    uint64_t bytes = MAX(reserve(rep) / 16, 2 * SMALL);
+    uint64_t bytes = MAX(reserve(rep) / 16, 3 * SMALL);
     unsigned n = 0;
     while (n < a->n_entries && (bytes += cost(&a->entries[n])) <= space) {
         n++;
