@@ -22,6 +22,7 @@
 #include "raftlog/protocol/election.h"
 #include "wal/disk/data_dir.h"
 #include "wal/log/format.h"
+#include "wal/log/log.h"
 
 #define UINT(x) ((unsigned long long)(x))
 
@@ -92,6 +93,7 @@ void rules_log_opened(struct node *n)
 {
     const rguard_wal *log = guarded_log(n);
     evidence[n->id] = (struct evidence){.written = log != NULL ? rguard_wal_last_index(log) : 0,
+                                        .lsn = log != NULL ? log->end : 0,
                                         .led = evidence[n->id].led};
 }
 

@@ -274,7 +274,8 @@ static bool is_missing(const struct node *n)
            (needs_resync(n) &&
             (!repair_needs_no_leader(n) || repair_has_longest_log(n) ||
              (n->repair.no_cluster_id && excused(n->w, EXCUSE_OLD_DIRECTORY)))) ||
-           ((n->emptied || n->w->empty_majority) && !votes);
+           ((n->emptied || n->w->empty_majority) && !votes) ||
+           (n->w->began_without_id && !votes && excused(n->w, EXCUSE_OLD_DIRECTORY));
 }
 
 static bool is_more_up_to_date(const struct raft *a, const struct raft *b)
