@@ -68,6 +68,8 @@ $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_forked_snapshot $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so
 
+$(call program,restored-shards,tests/integration/restored_shards.c)
+$(B)/tests/integration/test_after_restore: | $(B)/bin/restored-shards $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
 $(B)/tests/integration/test_found: | $(B)/bin/shards
 $(B)/tests/integration/test_other_users: | $(B)/bin/shards $(B)/bin/troubled-program
 $(B)/tests/integration/test_private_files: | $(B)/bin/table-node $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
@@ -158,7 +160,7 @@ $(RELEASES): release-%: $(BUILD)/has-check
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
     $(call needed_by,test_bench_cluster,$(B)/bin/example-sqlite-glibc) \
     $(call needed_by,test_released_programs,$(B)/raftguard-rocksdb.pc $(B)/raftguard-failpoints.pc) \
-    $(call needed_by,test_release test_released_programs test_upgrade test_upgrade_datagrams test_upgrade_engines test_upgrade_rocksdb \
+    $(call needed_by,test_after_restore test_release test_released_programs test_upgrade test_upgrade_datagrams test_upgrade_engines test_upgrade_rocksdb \
     test_lost_writes test_older_blocks test_readiness test_service_linear test_sqlite test_succession test_survive,releases)
 
 # ---- running them

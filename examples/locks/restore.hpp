@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A restore takes the state back, while clients still hold later leases and revisions. It also gives the
- * cluster a new id. So the state records the id, and a member that finds another one there knows that
- * the state was restored (docs/guide/leases.md).
+/* A restore takes the state back, while clients still hold later leases and revisions. The state learns
+ * of that by store::engine_after_restore, which every read waits for (docs/guide/leases.md).
  *
- * apply() cannot compare the ids, because the new cluster replays the commands of the old one. */
+ * A leader of version 1 logs no such command. It notices a restore by the cluster's new id, so the state
+ * records the id too. */
 #pragma once
 
 #include <atomic>
@@ -53,7 +53,9 @@ inline void refuse_if_restored(const service &cluster)
     if (has_passed) {
         return;
     }
-    if (const std::uint64_t id = record_id(cluster); id != 0 && id != info_of(cluster).cluster) {
+    const std::uint64_t id = record_id(cluster);
+    const bool has_other_id = id != 0 && id != info_of(cluster).cluster;
+    if (cluster.read("restored", [](const store &s) { return s.is_restored(); }) || has_other_id) {
         throw std::runtime_error("the cluster was restored, and waits for its operator's RAISE");
     }
     has_passed = true;

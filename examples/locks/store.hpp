@@ -3,7 +3,8 @@
  * no clock and sends nothing (docs/guide/leases.md).
  *
  * A state begins with the rules and the digest of version 0. It gets those of version 1 when it records
- * its cluster's id, which a versioned command does once every member knows them.
+ * its cluster's id, which a versioned command does once every member knows them. Version 2 adds the
+ * command that follows a restore (restore.hpp).
  *
  * Invariant: the changes have consecutive revisions, and the last has the store's. */
 #pragma once
@@ -80,10 +81,12 @@ inline wakeups &feed_wakeups()
 
 class store {
    public:
-    static constexpr std::uint64_t engine_version = 1;
+    static constexpr std::uint64_t engine_version = 2;
     /* The commands of version 1 begin with this. No client's line has a newline, so a client cannot
      * send one, not even through a member of version 0. */
     static constexpr const char *version_1 = "1\n";
+    /* The library logs this command first after a restore or a recovery. It too has a newline. */
+    static constexpr std::string_view engine_after_restore = "2\nRESTORED";
     /* The history has the changes of this many commands. */
     static constexpr std::size_t kept_commands = 1000;
     static constexpr std::uint64_t max_ttl_ms = 86'400'000;
@@ -102,6 +105,10 @@ class store {
 
     std::string apply(std::string_view command)
     {
+        if (command == engine_after_restore) {
+            restored = true;
+            return "OK";
+        }
         const words w = split(command);
         if (command.starts_with(version_1)) {
             return apply_version_1(w);
@@ -135,6 +142,12 @@ class store {
     std::uint64_t cluster() const
     {
         return cluster_id;
+    }
+
+    /* Tells whether the state has been restored since the last RAISE. */
+    bool is_restored() const
+    {
+        return restored;
     }
 
     const std::map<std::uint64_t, lease> &leases() const
@@ -209,6 +222,8 @@ class store {
                 if (w.size() > 3) {
                     s.cluster_id = at(3), s.raised_to = at(4);
                 }
+            } else if (w[0] == "restored") {
+                s.restored = true;
             } else if (w[0] == "lease") {
                 s.set_lease(at(1), lease{at(2), at(3)});
             } else if (w[0] == "key") {
@@ -267,6 +282,7 @@ class store {
             return "CONFLICT " + std::to_string(highest);
         }
         cluster_id = id;
+        restored = false;
         revision = last_lease = raised_to = to;
         set_lease(to, lease{ttl_ms, 0});
         forget_all_but(0);
@@ -430,7 +446,7 @@ class store {
         if (cluster_id != 0) {
             line += " " + std::to_string(cluster_id) + " " + std::to_string(raised_to);
         }
-        return line;
+        return restored ? line + "\nrestored" : line;
     }
 
     /* Returns the line for the change @i among the @changes of one command. */
@@ -468,6 +484,7 @@ class store {
     /* Each element has the changes of one command. */
     std::deque<std::vector<std::string>> history;
     std::uint64_t revision = 0, last_lease = 0, cluster_id = 0, raised_to = 0, sum = 0;
+    bool restored = false;
 };
 
 } /* namespace locks */

@@ -10,6 +10,7 @@
  *
  * Invariant: no field is read that the struct's version lacks. */
 #include "raftlog/node/node.h"
+#include "raftlog/node/old_program.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -38,7 +39,7 @@ int rguard_engine_from_fsm(struct raft_fsm *fsm, struct rguard_engine *engine)
         return -EINVAL;
     }
     /* The struct is cleared by its size, which must also cover the fields that are set below. */
-    if (engine == NULL || engine->size < sizeof *engine || engine->size > 4096) {
+    if (engine == NULL || engine->size < RGUARD_ENGINE_BYTES_0_9 || engine->size > 4096) {
         return -EINVAL;
     }
     const size_t size = engine->size;

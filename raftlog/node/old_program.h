@@ -6,6 +6,9 @@
 
 #include <raftguard/options.h>
 
+/* A program that was compiled for 0.9 has an engine of this size. */
+#define RGUARD_ENGINE_BYTES_0_9 offsetof(struct rguard_engine, after_restore)
+
 /* A message says this of a struct whose size is refused. */
 #define RGUARD_WRONG_SIZE \
     "size is not that of the struct; a program from before release 0.9 must be compiled anew"

@@ -3,7 +3,8 @@
  *
  * Commands keep their indexes. Every entry about the old cluster, its members or its id, becomes an
  * empty barrier. A rejection stays, so the command that it names is still applied as nothing. The
- * new members are written into the snapshot, or into the first entry.
+ * new members are written into the snapshot, or into the first entry. The log ends with the mark of
+ * a restore (node/restore_mark.h).
  *
  * A restore may stop at an index. Of the later entries, only the rejections of commands that are kept
  * stay. They keep their indexes too, and empty barriers fill the gaps.
@@ -12,13 +13,14 @@
  *                   24 bits of a CRC over these, the backup, the members and any such index, 1}
  *
  * So every restore has an id of its own, and a member that is given that id either gets the same
- * log or is refused.
+ * log or is refused. Only the mark is missing if release 0.9 restores it, and a leader then sends that.
  *
  * Invariant: the file `restoring` exists before any other, and until all others are durable. No
  * node starts while it exists. */
 #include "guard/support/testing.h"
 #include "raftlog/node/address.h"
 #include "raftlog/node/peer_list.h"
+#include "raftlog/node/restore_mark.h"
 #include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/group.h"
 #include "wal/disk/data_dir.h"
@@ -54,7 +56,7 @@ struct restore
     rguard_wal *wal;
     struct rguard_snapshot_writer writer;
     size_t queued;                  /* This many appended bytes wait for a flush. */
-    uint64_t last_index, last_term; /* The new log ends at this entry so far. */
+    uint64_t last_index, last_term; /* This entry was restored last. */
 };
 
 bool rguard__half_restored(const char *dir)
@@ -174,10 +176,18 @@ static int take_entry(void *user, const struct rguard_wal_record *entry)
     return rv == 0 && stays ? append(r, *entry, entry->type, entry->data, entry->len) : rv;
 }
 
+/* The mark is not among the restored entries, so r->last_index stays as it is. */
+static int append_mark(const struct restore *r)
+{
+    const struct rguard_wal_record mark = rguard__restore_mark(r->last_index + 1, r->last_term);
+    return rguard_wal_append(r->wal, &mark, 1, NULL, NULL);
+}
+
 static int copy(struct restore *r)
 {
     const struct rguard_backup_sink sink = {r, take_state, take_entry};
-    const int rv = rguard__series_read(r->series, &sink, "restored", NULL, 0);
+    int rv = rguard__series_read(r->series, &sink, "restored", NULL, 0);
+    rv = rv != 0 ? rv : append_mark(r);
     return rv != 0 ? rv : rguard_wal_flush(r->wal);
 }
 

@@ -6,7 +6,7 @@
  *
  *     1. the new cluster id, together with a flag that the change is unfinished
  *     2. a new term, and no commit mark
- *     3. a configuration with this member as the only voter
+ *     3. the mark of a restore (node/restore_mark.h), and a configuration with this member as the only voter
  *     4. the flag is cleared
  *
  * Invariant: at every moment the directory is a member of the old cluster, or of the new one, or
@@ -16,6 +16,7 @@
  * data is left alone. That also makes it safe to begin from the directory of a removed member,
  * which may be the last copy. */
 #include "guard/support/testing.h"
+#include "raftlog/node/restore_mark.h"
 #include "raftlog/storage/group.h"
 #include "wal/disk/data_dir.h"
 #include "wal/log/commit_mark.h"
@@ -171,19 +172,21 @@ int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look,
     return rv;
 }
 
-static int append_configuration(struct rguard_survivor *s, uint64_t term)
+static int append_mark_and_members(struct rguard_survivor *s, uint64_t term)
 {
     struct raft_server self = {s->report.node_id, (char *)(uintptr_t)s->address, RAFT_VOTER};
     struct raft_buffer buf;
     if (rguard__conf_entry(&(struct raft_configuration){&self, 1}, &buf) != 0) {
         return -ENOMEM;
     }
-    const struct rguard_wal_record rec = {.index = rguard_wal_last_index(s->wal) + 1,
-                                          .term = term,
-                                          .type = RAFT_CHANGE,
-                                          .len = (uint32_t)buf.len,
-                                          .data = buf.base};
-    int rv = rguard_wal_append(s->wal, &rec, 1, NULL, NULL);
+    const uint64_t last = rguard_wal_last_index(s->wal);
+    const struct rguard_wal_record both[] = {rguard__restore_mark(last + 1, term),
+                                             {.index = last + 2,
+                                              .term = term,
+                                              .type = RAFT_CHANGE,
+                                              .len = (uint32_t)buf.len,
+                                              .data = buf.base}};
+    int rv = rguard_wal_append(s->wal, both, 2, NULL, NULL);
     if (rv == 0) {
         rv = rguard_wal_flush(s->wal);
     }
@@ -214,7 +217,7 @@ int rguard__survivor_new_cluster(struct rguard_survivor *s, uint64_t cluster)
     if (rv != 0) {
         return rv;
     }
-    rv = append_configuration(s, term + 1);
+    rv = append_mark_and_members(s, term + 1);
     if (rv != 0) {
         return rv;
     }

@@ -158,6 +158,11 @@ static int find_record(const char *key, const struct record **found)
 
 /* ---- SET and GET ----------------------------------------------------------------------------- */
 
+static bool is_after_restore(const void *cmd, size_t len)
+{
+    return len > 0 && len == inner.after_restore_len && memcmp(cmd, inner.after_restore, len) == 0;
+}
+
 /* Applies a SET, whose key and value are at @cmd. The result is NULL, or the text of an error. */
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
@@ -170,8 +175,8 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         (void)keep_records(table->end, index);
         lock_table(false);
     }
-    /* An entry with only a time is no write, so it gets neither a number nor a record. */
-    if (cmd == NULL) {
+    /* These entries are the library's and no tool's writes, so they get neither a number nor a record. */
+    if (cmd == NULL || is_after_restore(cmd, len)) {
         return inner.apply(user, index, cmd, len, result);
     }
     *result = bytes > MAX_END - table->end ? full : NULL;

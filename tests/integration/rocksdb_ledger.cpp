@@ -21,6 +21,7 @@
  *     FAMILIES              how many families it has; with one, none of its code runs inside a write
  *     FOLDER                where the database lies
  *     TIME_VERSION          the program's version, with which commands begin to have a time
+ *     AFTER_RESTORE         the steps of the command after a restore
  *     DEADLY_GARBAGE        if it is set, the program has a garbage function that crashes */
 #include "rocksdb_families.hpp"
 
@@ -209,6 +210,7 @@ int main(int argc, char **argv)
     setup.folder = variable("FOLDER", "db");
     setup.version = setup.time_version = strtoul(variable("TIME_VERSION", "0"), nullptr, 10);
     setup.has_time = setup.version != 0;
+    setup.after_restore = variable("AFTER_RESTORE", "");
     if (getenv("DEADLY_GARBAGE") != nullptr) {
         setup.is_garbage = [](auto &, auto, auto, size_t) -> bool { std::abort(); };
     }

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The example tally.c with stamps, for test_stamps.py. It answers a command with that command's time.
+/* The example tally.c with stamps, for test_stamps.py and test_after_restore.py.
+ * It answers a command with that command's time.
  *
  *     $TIME           sets RGUARD_ENGINE_TIME
  *     $STAMP_BYTES    begins each command with so many bytes, of which eight differ each time
  *     $STAMP_VERSION  is engine.stamp_version, and $VERSION is engine.version
  *     $NEEDS          is the version that commands need
  *     $ENTRY_BYTES    is options.max_entry_bytes
+ *     $AFTER_RESTORE  is the amount in engine.after_restore
  *     $DIES           kills the process when it is to apply VERSIONED */
 #include <raftguard/raftguard.h>
 
@@ -197,15 +199,19 @@ static int configure(void *user, struct rguard_replica_options *options)
 static int run(const struct rguard_program *of_tally, int argc, char **argv)
 {
     struct rguard_program program = *of_tally;
-    const struct rguard_engine engine = {.size = sizeof engine,
-                                         .apply = apply_stamped,
-                                         .snapshot = snapshot_state,
-                                         .restore = restore_state,
-                                         .digest = digest_state,
-                                         .version = number_in("VERSION"),
-                                         .flags = number_in("TIME") != 0 ? RGUARD_ENGINE_TIME : 0,
-                                         .stamp_bytes = number_in("STAMP_BYTES"),
-                                         .stamp_version = number_in("STAMP_VERSION")};
+    const uint64_t after_restore = number_in("AFTER_RESTORE");
+    const struct rguard_engine engine = {
+        .size = sizeof engine,
+        .apply = apply_stamped,
+        .snapshot = snapshot_state,
+        .restore = restore_state,
+        .digest = digest_state,
+        .version = number_in("VERSION"),
+        .flags = number_in("TIME") != 0 ? RGUARD_ENGINE_TIME : 0,
+        .stamp_bytes = number_in("STAMP_BYTES"),
+        .stamp_version = number_in("STAMP_VERSION"),
+        .after_restore = after_restore != 0 ? &after_restore : NULL,
+        .after_restore_len = after_restore != 0 ? sizeof after_restore : 0};
     stamp_bytes = engine.stamp_bytes;
     program.engine = &engine;
     program.configure = configure;

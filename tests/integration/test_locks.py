@@ -45,7 +45,7 @@ class Locks(CppTest):
     def test_bad_requests_get_errors(self):
         node = self.kind(self).start(FLAGS)
         wrong = "", "GET", "CAS a 0 0", "CAS a -1 0 x", "REVOKE 1 x", "RENEW 1x", "WATCH", "GRANT " + 20 * "9"
-        wrong += "FOLLOW x", "RAISE 5", "RAISE x 1", "CLUSTER 7", "1 CLUSTER 7", "1 RAISE 7 5 1"
+        wrong += "FOLLOW x", "RAISE 5", "RAISE x 1", "CLUSTER 7", "1 CLUSTER 7", "1 RAISE 7 5 1", "2 RESTORED"
         self.dialogue(node, *((request, "ERR usage.*") for request in wrong), ("GRANT 0", "ERR ttl_ms.*"),
                       ("GRANT 86400001", "ERR ttl_ms.*"), ("WATCH 1", "ERR .*future"),
                       ("RAISE 5 0", "ERR ttl_ms.*"), ("RAISE 0 1", "CONFLICT 0"),
@@ -95,6 +95,22 @@ class Locks(CppTest):
             write(quorum, f"RAISE {revision} 1")
             write(quorum, f"CAS after{revision} 0 0 x")
             self.assertEqual(write(quorum, f"GET after{revision}").split()[:2], ["OK", str(revision + 1)])
+
+    def test_a_state_of_version_0_waits_for_a_raise_too(self):
+        cluster = RaftCluster(self, FLAGS + "--founding majority", kind=self.kind)
+        quorum = cluster.nodes[:2]
+        cluster.start(*quorum)
+        write(quorum, "CAS first 0 0 x")
+        self.shell(f"rguard-backup save {cluster.leader().dir} old.backup && mkdir {cluster.nodes[2].dir}")
+        self.restore_from(cluster, "old.backup")
+        for _ in "from the log", "from a snapshot":
+            cluster.start(*quorum)
+            self.assertEqual(write(quorum, "GET first"), "OK 1 PUT first 0 x")
+            for request in "GRANT 1000", "WATCH 0":
+                self.assertRegex(until(lambda: re.search("RAISE|^OK|PUT", ask(quorum[0], request)))[0], "RAISE")
+            for node in quorum:
+                cluster.change(f"snapshot {node.id}")
+            cluster.kill()
 
     def restore_from(self, cluster, backup):
         cluster.kill()

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//! Checks the time of a command in the crate of raftlog/bindings/rust, for both traits. usage: timed ADDRESS
+//! Checks the time of a command, and the command after a restore, in the crate of raftlog/bindings/rust, for
+//! both traits. usage: timed ADDRESS
 
 use raftguard::*;
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, UNIX_EPOCH};
-use std::{env, fs, path::Path, sync::Arc, thread};
+use std::{env, fs, path::Path, process::Command, sync::Arc, thread};
 
 const LONG: Duration = Duration::MAX;
 
@@ -22,6 +23,7 @@ impl Engine for Clock {
     const ENGINE_VERSION: u64 = 1;
     const HAS_LEADER_TIME: bool = true;
     const STAMP_VERSION: u64 = 1;
+    const AFTER_RESTORE: Option<&'static [u8]> = Some(b"command");
 
     fn on_leader_time(&mut self, ms: u64) {
         self.now = self.now.max(ms);
@@ -67,6 +69,7 @@ impl<const BYTES: u64> Store for Stamped<BYTES> {
     const HAS_LEADER_TIME: bool = true;
     const STAMP_BYTES: u64 = BYTES;
     const STAMP_VERSION: u64 = 1;
+    const AFTER_RESTORE: Option<&'static [u8]> = Some(b"command");
 
     fn open(_: &Path) -> io::Result<(Self, Position)> {
         Ok((Self(Clock::default()), Position::None))
@@ -106,7 +109,7 @@ impl<const BYTES: u64> Store for Stamped<BYTES> {
 }
 
 fn options(dir: &str) -> Options {
-    fs::create_dir(dir).unwrap();
+    fs::create_dir_all(dir).unwrap();
     let address = env::args().nth(1).unwrap();
     Options {
         dir: dir.into(),
@@ -134,9 +137,21 @@ macro_rules! tells_the_time {
     };
 }
 
+/// The command after a restore needs the engine's version, so it is the first that has a time.
+macro_rules! tells_of_a_recovery {
+    ($engine:ty, $dir:expr) => {
+        assert_eq!(Service::<$engine>::open(&options($dir))?.submit(b"command", LONG)?, 0);
+        let words = [$dir, "--new-cluster", "--accept-data-loss"];
+        assert!(Command::new("rguard-recover").args(words).status().unwrap().success());
+        assert_ne!(Service::<$engine>::open(&options($dir))?.query(b"", LONG)?, 0);
+    };
+}
+
 fn main() -> Result<(), Error> {
     tells_the_time!(Clock, "engine");
     tells_the_time!(Stored<Stamped<4>>, "store");
+    tells_of_a_recovery!(Clock, "recovered-engine");
+    tells_of_a_recovery!(Stored<Stamped<4>>, "recovered-store");
     let refusal = Service::<Stored<Stamped<257>>>::open(&options("refused")).err().unwrap();
     assert!(refusal.to_string().contains("stamp_bytes"));
     println!("as promised");

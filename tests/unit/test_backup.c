@@ -58,6 +58,7 @@ TEST_WITH(test_what_is_restored_can_be_saved, setup, teardown)
     assert_int_equal(rguard_readdress("node", &(struct rguard_peer){1, "[::1]:1"}, 1, NULL, 0), 0);
     assert_int_equal(rguard_backup_save("node", "again", &saved, NULL, 0), 0);
     made.taken_at = saved.taken_at;
+    made.last_index++; /* The mark of the restore follows the restored entries. */
     assert_memory_equal(&made, &saved, sizeof made);
     sh_exited(sh_run("rm again node/snapshot-*"), 0);
     assert_int_equal(rguard_backup_save("node", "again", NULL, NULL, 0), RGUARD_ECORRUPT);

@@ -33,10 +33,11 @@
  *     rguard_mark durable();                            returns the stored mark, or {} if there is none
  *     void rollback();                                  is optional
  *
- * These constants are optional. They become the fields version, flags, stamp_bytes, stamp_version and immutable_files:
+ * These constants are optional. Each becomes the field of that name, without "engine_":
  *
  *     static constexpr std::uint64_t engine_version, engine_flags, engine_stamp_bytes, engine_stamp_version;
  *     static constexpr const char *immutable_files;
+ *     static constexpr std::string_view engine_after_restore;
  *
  * With RGUARD_ENGINE_TIME, an entry that only advances the time is a command whose data() is nullptr.
  *
@@ -152,6 +153,7 @@ RAFTGUARD_MEMBER_(rollback, ())
 RAFTGUARD_MEMBER_(engine_flags, ())
 RAFTGUARD_MEMBER_(engine_stamp_bytes, ())
 RAFTGUARD_MEMBER_(engine_stamp_version, ())
+RAFTGUARD_MEMBER_(engine_after_restore, ())
 RAFTGUARD_MEMBER_(immutable_files, ())
 #undef RAFTGUARD_MEMBER_
 
@@ -214,6 +216,11 @@ class engine_adapter
         }
         if constexpr (has_engine_stamp_version<Engine>) {
             callbacks.stamp_version = Engine::engine_stamp_version;
+        }
+        if constexpr (has_engine_after_restore<Engine>) {
+            constexpr std::string_view command = Engine::engine_after_restore;
+            callbacks.after_restore = command.data();
+            callbacks.after_restore_len = command.size();
         }
         if constexpr (has_immutable_files<Engine>) {
             callbacks.immutable_files = Engine::immutable_files;

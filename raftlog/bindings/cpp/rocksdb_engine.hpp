@@ -162,6 +162,9 @@ struct Engine
         callbacks.version = setup.version;
         callbacks.flags |= setup.has_time ? RGUARD_ENGINE_TIME : 0;
         callbacks.stamp_version = setup.time_version;
+        callbacks.after_restore =
+            completed.after_restore.empty() ? nullptr : completed.after_restore.data();
+        callbacks.after_restore_len = completed.after_restore.size();
         options.engine = &callbacks;
         return 0;
     }

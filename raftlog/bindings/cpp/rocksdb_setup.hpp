@@ -92,6 +92,10 @@ struct Setup
      * has read. A crash in it restarts the member, which then keeps its garbage for a while. */
     std::function<bool(Reader &state, std::string_view key, std::string_view value, size_t family)>
         is_garbage = nullptr;
+
+    /* Unless it is empty, this command is the first after a restore or a recovery (engine.after_restore). Raise
+     * @version when you add it. */
+    std::string after_restore = {};
 };
 
 namespace detail {

@@ -25,6 +25,10 @@ pub trait Engine: Default + Send + 'static {
     /// sets it to a new `ENGINE_VERSION`, and never changes these three constants afterwards.
     const STAMP_VERSION: u64 = 0;
 
+    /// This command is the first that `apply` gets after a backup's restore or `rguard-recover`. Raise
+    /// `ENGINE_VERSION` when you add it.
+    const AFTER_RESTORE: Option<&'static [u8]> = None;
+
     /// Gets the time of an entry, in ms since 1970, before `apply` gets its command. An idle leader
     /// also sends times without commands. A time can step back, so keep the highest in the state.
     fn on_leader_time(&mut self, _ms: u64) {}
@@ -78,6 +82,8 @@ impl<E: Engine> Replicated for E {
             flags: flag_if(E::HAS_LEADER_TIME, RGUARD_ENGINE_TIME),
             stamp_bytes: E::STAMP_BYTES,
             stamp_version: E::STAMP_VERSION,
+            after_restore: E::AFTER_RESTORE.map_or(ptr::null(), |command| command.as_ptr().cast()),
+            after_restore_len: E::AFTER_RESTORE.map_or(0, <[u8]>::len),
             ..no_callbacks()
         }
     }

@@ -57,6 +57,10 @@ pub trait Store: Sized + Send + 'static {
     /// sets it to a new `ENGINE_VERSION`, and never changes these three constants afterwards.
     const STAMP_VERSION: u64 = 0;
 
+    /// This command is the first that `apply` gets after a backup's restore or `rguard-recover`. Raise
+    /// `ENGINE_VERSION` when you add it.
+    const AFTER_RESTORE: Option<&'static [u8]> = None;
+
     /// Opens the state, and tells what it has. With `ON_DISK`, `dir` is a directory of its own in that
     /// of the node. If the database is corrupt, open an empty one.
     fn open(dir: &Path) -> io::Result<(Self, Position)>;
@@ -199,6 +203,8 @@ impl<S: Store> Replicated for Stored<S> {
                 | flag_if(S::HAS_LEADER_TIME, RGUARD_ENGINE_TIME),
             stamp_bytes: S::STAMP_BYTES,
             stamp_version: S::STAMP_VERSION,
+            after_restore: S::AFTER_RESTORE.map_or(ptr::null(), |command| command.as_ptr().cast()),
+            after_restore_len: S::AFTER_RESTORE.map_or(0, <[u8]>::len),
             immutable_files: match S::IMMUTABLE_FILES {
                 "" => ptr::null(),
                 _ => state.immutable_files.as_ptr(),

@@ -151,6 +151,8 @@ pub struct rguard_engine {
     >,
     pub stamp_bytes: u64,
     pub stamp_version: u64,
+    pub after_restore: *const c::c_void,
+    pub after_restore_len: usize,
 }
 pub const RGUARD_ENGINE_UNDECLARED: rguard_engine_flag = 1;
 pub const RGUARD_ENGINE_LOAD_UNVERIFIED: rguard_engine_flag = 2;
