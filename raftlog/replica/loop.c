@@ -214,7 +214,6 @@ static void process_once(rguard_replica *rep)
     }
     rguard__monitor(rep);
     follow_role(rep);
-    (void)rguard__propose_after_restore(rep); /* The next step tries again. */
     rguard__libraft_after_step(&rep->libraft, rguard__any_voter_may_lack_vote(&rep->peers));
     rep->observer.pass(rep);
     rguard__identity_process(&rep->peers);

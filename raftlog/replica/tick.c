@@ -73,6 +73,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__blocked_tick(rep);
     rguard__reads_tick(rep);
     rguard__submits_tick(rep);
+    (void)rguard__propose_after_restore(rep); /* The next tick or proposal tries again. */
     if (rguard__time_is_due(rep)) {
         rguard__propose_time(rep);
     }
