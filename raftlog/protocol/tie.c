@@ -13,6 +13,13 @@ static bool votes(const struct rguard_peers *ps, const struct rguard_peer_state 
     return rguard__conf_votes(rguard__members(ps->raft), c->peer);
 }
 
+/* A node of another cluster may have a voter's id and address, but never gives a digest. */
+static bool is_connected(const struct rguard_peers *ps, const struct rguard_peer_state *c)
+{
+    return rguard__peer_is_connected(ps, c->peer) &&
+           rguard__peer_status(ps, c->peer) != RGUARD_PEER_REFUSED;
+}
+
 static bool is_rival(const struct rguard_peers *ps, const struct rguard_peer_state *c)
 {
     const struct rguard_digest_reply *r = &c->replies[RGUARD_FOR_AGREEMENT];
@@ -71,8 +78,8 @@ void rguard__tie_review(struct rguard_peers *ps)
     bool may_be_decided = false;
     FOR_EACH_PEER (c, ps) {
         rival = is_rival(ps, c) ? c->peer : rival;
-        may_be_decided |= votes(ps, c) && rguard__peer_is_connected(ps, c->peer) &&
-                          !c->replies[RGUARD_FOR_AGREEMENT].known;
+        may_be_decided |=
+            votes(ps, c) && is_connected(ps, c) && !c->replies[RGUARD_FOR_AGREEMENT].known;
     }
     /* A state is reported once, until it is rebuilt or a majority has decided. */
     if (rival == 0 || ps->agreement.tie != 0) {
@@ -110,7 +117,7 @@ bool rguard__some_voter_is_away(const struct rguard_peers *ps)
     const struct raft_configuration *members = rguard__members(ps->raft);
     unsigned present = rguard__conf_votes(members, ps->node->opt.id);
     FOR_EACH_PEER (c, ps) {
-        present += votes(ps, c) && rguard__peer_is_connected(ps, c->peer);
+        present += votes(ps, c) && is_connected(ps, c);
     }
     return present < rguard__conf_voters(members);
 }
@@ -122,8 +129,7 @@ struct rguard_sides rguard__tie_sides(const struct rguard_peers *ps)
     FOR_EACH_PEER (c, ps) {
         const struct rguard_side *s = &c->side;
         const bool has_given = s->given_ms != 0 && now - s->given_ms <= ps->node->opt.election_ms;
-        const bool is_expected =
-            rguard__peer_is_connected(ps, c->peer) || s->rebuilt_ms > ps->tie.began_ms;
+        const bool is_expected = is_connected(ps, c) || s->rebuilt_ms > ps->tie.began_ms;
         if (votes(ps, c)) {
             all.some_differs |= has_given && s->differs;
             all.some_is_missing |= is_expected && !has_given;

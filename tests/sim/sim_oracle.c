@@ -102,10 +102,6 @@ void oracle_committed(struct node *n)
                 rules_commit(n, index);
             }
         } else if (x->term != e->term || x->type != e->type || x->crc != model_crc(w, e)) {
-            /* A sole voter is elected and commits within its start, before its log could be judged. */
-            if (n->old_copy.is_back && r->state == RAFT_LEADER && old_copy_forks(w)) {
-                return;
-            }
             world_fail(w, RUN_SAFETY,
                        "node %u commits another entry %llu, of term %llu (was term %llu, op %llu)",
                        (unsigned)n->id, UINT(index), UINT(e->term), UINT(x->term), UINT(x->op));

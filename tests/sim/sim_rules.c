@@ -150,7 +150,8 @@ static void check_transfer(struct node *n, const uint8_t *payload)
 {
     const uint64_t index = rguard__get64(payload + 8), term = rguard__get64(payload + 16);
     const struct model_entry *x = model_at(n->w, index);
-    if (x == NULL || x->term != term) {
+    /* The founders' first entry needs no leader to commit it. */
+    if (index > 1 && (x == NULL || x->term != term)) {
         world_fail(n->w, RUN_SAFETY,
                    "node %u offers a snapshot at entry %llu of term %llu, which is not committed",
                    (unsigned)n->id, UINT(index), UINT(term));

@@ -32,6 +32,8 @@ static void take_copy(struct node *n)
     c->promise = n->promise;
     c->recorded_then = c->recorded;
     c->extent = n->victim.extent;
+    c->linked_inode = n->victim.linked_inode;
+    c->was_alone = rguard__conf_lone(&n->raft->configuration, n->id);
 }
 
 static bool is_on(enum volume volume, const char *name)
@@ -71,6 +73,7 @@ static void put_back(struct node *n, enum volume volume, vtime after)
     sim_disk_crash(n->disk, SIM_CRASH_ALL);
     if (volume == BOTH_VOLUMES) {
         n->disk = c->disk; /* The other disk is leaked with the mounts of its dead processes. */
+        n->victim.linked_inode = c->linked_inode;
     } else {
         put_volume_back(n->disk, c->disk, volume);
         sim_disk_free(c->disk);
@@ -90,6 +93,10 @@ static void put_back(struct node *n, enum volume volume, vtime after)
         n->crash.magic = 0;
         c->recorded = c->seen = c->recorded_then;
         c->has_older_log = volume == LOG_VOLUME;
+        /* Such a node elects itself and commits within its start, before its log could be judged. */
+        if (c->was_alone) {
+            (void)old_copy_forks(w);
+        }
     }
     world_at(w, w->now + after, EV_BOOT, n);
 }

@@ -28,7 +28,9 @@ struct old_copy
     uint64_t seen_at;
     /* Only the log's volume was put back, and the node has not started since. */
     bool has_older_log;
-    bool is_back;    /* The node has returned on a copy of its log. */
+    bool was_alone;        /* The node was the only voter when the copy was taken. */
+    uint64_t linked_inode; /* This table had rotted by then, or it is 0. */
+    bool is_back;          /* The node has returned on a copy of its log. */
     unsigned extent; /* This was the extent of the damage to its state, when the copy was taken. */
 };
 

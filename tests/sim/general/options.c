@@ -28,7 +28,7 @@ static void on_elected(void *user)
     }
     const struct model_entry *next = model_at(n->w, guarded_applied(n) + 1);
     if (n->raft != NULL && next != NULL && next->op != 0 &&
-        next->committed_in < n->raft->current_term && !old_copy_forks(n->w)) {
+        next->committed_in < n->raft->current_term) {
         world_fail(n->w, RUN_SAFETY, "node %u is told that it leads before it has caught up",
                    (unsigned)n->id);
     }

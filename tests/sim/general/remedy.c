@@ -38,7 +38,18 @@ static void note_newest_snapshot(struct node *n)
     }
 }
 
-/* A short disk may hold only one snapshot. */
+static bool has_rejected_entry(const struct world *w, const char *snapshot)
+{
+    bool has = false;
+    for (unsigned i = 0; snapshot[0] != '\0' && i < w->bugs.n_rejections; i++) {
+        const struct rejection *r = &w->bugs.rejections[i];
+        const uint64_t index = strtoull(snapshot + 9, NULL, 10);
+        has = has || (r->index <= index && index < r->at);
+    }
+    return has;
+}
+
+/* A short disk may hold only one snapshot, and one between an entry and its rejection may have applied that. */
 static void judge_files(struct node *n)
 {
     struct remedies *r = &n->remedies;
@@ -46,6 +57,8 @@ static void judge_files(struct node *n)
         r->snapshot[0] = '\0';
     } else if (r->has_state) {
         note_newest_snapshot(n);
+    } else if (has_rejected_entry(n->w, r->snapshot)) {
+        r->snapshot[0] = '\0';
     } else if (r->snapshot[0] != '\0' && sim_file_inode(n->disk, r->snapshot) == 0) {
         const struct remedies before = *r;
         note_newest_snapshot(n);
