@@ -76,11 +76,12 @@ $(B)/tests/integration/test_private_files: | $(B)/bin/table-node $(call have,roc
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
 $(patsubst %,$(B)/tests/integration/test_%,founding_data existing_data silent_engines): | $(B)/bin/counting-node $(B)/librguard-heap.so
 $(call program,table-node,tests/integration/front_end.c tests/integration/table_engine.c)
-$(patsubst %,$(B)/tests/integration/test_%,archive interim links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
+$(patsubst %,$(B)/tests/integration/test_%,archive backup_network interim links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 $(patsubst %,$(B)/tests/integration/test_%,release remedies lost_writes doubted_database): | $(B)/librguard-heap.so
-$(B)/tests/integration/test_release: | $(B)/bin/account-memory-bug
+$(B)/tests/integration/test_release $(B)/tests/integration/test_backup_network: | $(B)/bin/account-memory-bug
+$(B)/tests/integration/test_backup_network: | $(call have,rocksdb/c.h,$(B)/bin/account-rocksdb-bug)
 $(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb: | $(call have,rocksdb/c.h,$(B)/bin/example-rocksdb $(B)/bin/rocksdb-ledger)
 
 $(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0
@@ -159,7 +160,7 @@ BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,
     $(call needed_by,test_bench_cluster,$(B)/bin/example-sqlite-glibc) \
     $(call needed_by,test_released_programs,$(B)/raftguard-rocksdb.pc $(B)/raftguard-failpoints.pc) \
     $(call needed_by,test_release test_released_programs test_upgrade test_upgrade_datagrams test_upgrade_engines test_upgrade_rocksdb \
-    test_lost_writes test_older_blocks test_readiness test_service_linear test_sqlite test_succession test_survive,releases)
+    test_backup_network test_lost_writes test_older_blocks test_readiness test_service_linear test_sqlite test_succession test_survive,releases)
 
 # ---- running them
 

@@ -223,6 +223,17 @@ static int group_check(struct rguard_channel *c, const char *address)
     return real(c)->ops->check(real(c), address);
 }
 
+static void group_backup_reply(struct rguard_channel *c, uint64_t caller, const struct iovec *iov,
+                               int n)
+{
+    real(c)->ops->backup_reply(real(c), caller, iov, n);
+}
+
+static bool group_has_caller(struct rguard_channel *c, uint64_t caller)
+{
+    return real(c)->ops->has_caller(real(c), caller);
+}
+
 static const char *group_announced(struct rguard_channel *c, uint64_t peer)
 {
     return real(c)->ops->announced(real(c), peer);
@@ -311,6 +322,8 @@ const struct rguard_channel_ops rguard__group_ops = {
     .forget = group_forget,
     .check = group_check,
     .query = group_query,
+    .backup_reply = group_backup_reply,
+    .has_caller = group_has_caller,
     .send = group_send,
     .cluster = group_cluster,
     .nonce = group_nonce,

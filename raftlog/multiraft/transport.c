@@ -5,6 +5,7 @@
  *     group --post--> waiting --votes are durable--> leaving --> channel --> deliver --> group */
 #include "guard/support/testing.h"
 #include "raftlog/multiraft/multiraft.h"
+#include "raftlog/net/backup.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -564,6 +565,21 @@ static size_t on_query(void *user, uint64_t from, const uint8_t *body, size_t le
     return MESSAGE_HEAD + m.len;
 }
 
+static void on_backup_ask(void *user, uint64_t caller, const uint8_t *body, size_t len)
+{
+    rguard_host *h = user;
+    struct rguard_backup_ask ask;
+    const bool names_group = rguard__backup_ask_decode(body, len, &ask) && ask.group != 0;
+    struct group *g = names_group ? rguard__group_log_owner(h->shared, ask.group) : NULL;
+    if (!takes_events(g)) {
+        rguard__backup_refuse(h->node.channel, caller, RGUARD_ESTATE);
+        return;
+    }
+    rguard__wake(g);
+    rguard__host_schedule(h); /* A read index has messages to send. */
+    g->events.backup_ask(g->events.user, caller, body, len);
+}
+
 static void on_reply(void *user, uint64_t from, const uint8_t *body, size_t len)
 {
     struct message m;
@@ -594,6 +610,7 @@ struct rguard_channel_events rguard__inbox_events(rguard_host *h)
                                           .stranger = on_stranger,
                                           .query = on_query,
                                           .answer = on_reply,
+                                          .backup_ask = on_backup_ask,
                                           .handover = rguard__host_handover_receive,
                                           .handover_stale = on_handover_stale};
 }

@@ -59,7 +59,7 @@ size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, 
     if (type == RGUARD_FRAME_QUERY || type == RGUARD_FRAME_ANSWER) {
         return RGUARD_QUERY_BYTES;
     }
-    if (!known) {
+    if (!known && !(type == RGUARD_FRAME_BACKUP_REPLY && cfg->takes_backups)) {
         return RGUARD_MAX_ADDRESS; /* That is the longest body of a HELLO. */
     }
     return cfg->max_frame;

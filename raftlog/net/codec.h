@@ -22,6 +22,9 @@ enum {
     RGUARD_FRAME_ANNOUNCE = 34,
     /* This frame is a probe or its reply (probe.c), or confirms the key for datagrams (handover.c). */
     RGUARD_FRAME_PROBE = 37,
+    /* These follow a query and its answer, on the connection of rguard-backup (net/backup.h). */
+    RGUARD_FRAME_BACKUP_ASK = 62,
+    RGUARD_FRAME_BACKUP_REPLY = 63,
 
     /* The remaining frames go to the replica. The table in replica/events.c gives the length of
      * each, and the file that is named here has its format. */

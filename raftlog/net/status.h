@@ -40,7 +40,9 @@ enum rguard_status_kind {
     /* The node calls rguard_replica_found(), and replies with the result. */
     RGUARD_STATUS_FOUND = 7,
     /* A replaced member serves again (protocol/replaced.h), and replies with the result. */
-    RGUARD_STATUS_RESUME = 8
+    RGUARD_STATUS_RESUME = 8,
+    /* The requests of backup.h are to follow. A release that does not know them replies with an error. */
+    RGUARD_STATUS_BACKUP = 9
 };
 
 struct rguard_status_request

@@ -68,6 +68,8 @@ struct connection
     struct rguard_session session; /* Without TLS, only session.is_client has a meaning. */
     /* While role.ended runs, this is the reason given to rguard__connection_fail(), or NULL. */
     const char *failure;
+    /* Once a query has been answered, this number stands for the connection, and the query had this sender. */
+    uint64_t caller, caller_id;
     bool replied; /* This side has sent a message of the TLS handshake. */
     /* This process is not root's, and has dialled one in plain text that is, and that has sent nothing yet. */
     bool awaits_root;
@@ -211,6 +213,7 @@ struct transport
     uint64_t handshake_ns;
     /* This number selects the cluster key that the next membership query offers. */
     unsigned query_attempt;
+    uint64_t callers; /* So many queries have been answered. */
     bool started, closing;
     unsigned refs; /* This counts the open libuv handles and the running background work. */
     void (*closed)(void *user);
@@ -323,6 +326,11 @@ bool rguard__transport_handover_key(struct rguard_channel *base, uint64_t id, bo
  * own. */
 void rguard__transport_query(struct rguard_channel *base, const char *address, const void *body,
                              size_t len);
+
+/* These implement rguard_channel_ops.backup_reply and has_caller. */
+void rguard__transport_backup_reply(struct rguard_channel *base, uint64_t caller,
+                                    const struct iovec *iov, int n);
+bool rguard__transport_has_caller(struct rguard_channel *base, uint64_t caller);
 
 /* Implements rguard_channel_ops.peer: adds peer @id or changes its address, and dials it. */
 int rguard__transport_peer(struct rguard_channel *base, uint64_t id, const char *address);

@@ -230,6 +230,8 @@ void rguard__transport_forget(struct rguard_channel *base, uint64_t id)
  * deadline of its TLS handshake, so it ends by itself if no reply comes. */
 
 #define MAX_QUERIES (2u * RGUARD_CHANNEL_MAX_PEERS)
+/* The connection of rguard-backup ends this many ms after its last request. */
+#define BACKUP_IDLE_MS 30000u
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
@@ -292,10 +294,47 @@ void rguard__transport_query(struct rguard_channel *base, const char *address, c
 
 /* ---- answering ------------------------------------------------------------------------------- */
 
+static void on_backup_ask(struct connection *conn, const struct rguard_frame *f)
+{
+    const struct rguard_channel_events *events = &conn->c->cfg.events;
+    if (f->type == RGUARD_FRAME_BACKUP_ASK && events->backup_ask != NULL) {
+        rguard__connection_deadline(conn, BACKUP_IDLE_MS);
+        events->backup_ask(events->user, conn->caller, f->body, f->len);
+    }
+}
+
+static struct connection *connection_of(struct rguard_channel *base, uint64_t caller)
+{
+    struct connection *conn = transport_of(base)->connections;
+    while (conn != NULL && (conn->caller != caller || conn->state != CONN_READY)) {
+        conn = conn->next;
+    }
+    return conn;
+}
+
+bool rguard__transport_has_caller(struct rguard_channel *base, uint64_t caller)
+{
+    return connection_of(base, caller) != NULL;
+}
+
+void rguard__transport_backup_reply(struct rguard_channel *base, uint64_t caller,
+                                    const struct iovec *iov, int n)
+{
+    struct connection *conn = connection_of(base, caller);
+    if (conn == NULL) {
+        return;
+    }
+    const struct rguard_frame f = {.type = RGUARD_FRAME_BACKUP_REPLY, .to = conn->caller_id};
+    if (rguard__connection_send(conn, f, iov, n, NULL, NULL) != 0) {
+        rguard__connection_end(conn);
+    }
+}
+
 /* Passes a query to the channel's owner, and sends the reply back on the same connection. */
 static void answer_query(struct connection *conn, const struct rguard_frame *asked)
 {
-    static const struct connection_role answered = {0}; /* The asker closes the connection. */
+    /* The asker closes the connection. */
+    static const struct connection_role answered = {.frame = on_backup_ask};
     const struct rguard_channel_config *cfg = &conn->c->cfg;
     uint8_t answer[RGUARD_QUERY_BYTES];
     size_t len = 0;
@@ -304,6 +343,8 @@ static void answer_query(struct connection *conn, const struct rguard_frame *ask
         return;
     }
     conn->role = &answered;
+    conn->caller = ++conn->c->callers;
+    conn->caller_id = asked->from;
     if (cfg->events.query != NULL) {
         len = cfg->events.query(cfg->events.user, asked->from, asked->body, asked->len, answer);
     }

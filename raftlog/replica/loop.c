@@ -202,6 +202,7 @@ static void process_once(rguard_replica *rep)
     rguard__catch_up_process(rep);
     rguard__latency_record(&rep->monitor.latency);
     rguard__reads_process(rep);
+    rguard__backup_calls_process(rep);
 
     /* Damage is handled first, because a leader then steps down, and the rest of this pass depends on
      * the role. */

@@ -72,6 +72,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__retry_tick(rep);
     rguard__blocked_tick(rep);
     rguard__reads_tick(rep);
+    rguard__backup_calls_tick(rep);
     rguard__submits_tick(rep);
     if (rguard__time_is_due(rep)) {
         rguard__propose_time(rep);

@@ -5,6 +5,7 @@
  *     snapshot-INDEX   a snapshot without entries. The name ends in -unconfirmed if no peer had confirmed it
  *     linked-HASH      an immutable file of the engine, which any number of snapshots may link
  *     log-AFTER-LAST   a piece of the log, with committed entries. The name ends in -rejects if it has a rejection
+ *     log-AFTER-open   a piece that is still growing, and may end in a torn round. It is renamed when it is complete
  *     tail             the entries that are not known to be committed, if any. It has the date of the archive, and
  *                      the mitigations
  *     superseded       an empty file, which says that somebody has confirmed another folder
@@ -15,15 +16,14 @@
  * There is no index, so whatever set of these files a kill or a copy leaves is an archive. Pieces may overlap, and any
  * member may have supplied them.
  *
- * Invariant: only the tail is ever replaced, and only by a log that is at least as up to date.
+ * Invariant: only the tail is ever replaced, and only by a log that is at least as up to date. Only an open piece
+ * changes.
  *
  * Tests: tests/unit/test_archive.c, and tests/integration/test_archive.py. */
 #ifndef RGUARD_RAFTLOG_ARCHIVE_H
 #define RGUARD_RAFTLOG_ARCHIVE_H
 
 #include "raftlog/storage/backup_file.h"
-
-#include <limits.h>
 
 /* A file that has been found damaged gets this suffix, and is no longer read. */
 #define RGUARD_SUFFIX_DAMAGED ".damaged"
@@ -40,20 +40,23 @@ struct rguard_archive_file
     /* The empty state counts as a snapshot at index 0, whose name is empty. */
     char name[RGUARD_ARCHIVE_NAME_BYTES];
     enum rguard_archive_kind kind;
-    bool is_unconfirmed, has_rejections;
+    bool is_unconfirmed, has_rejections, is_open;
     /* The file has the entries after @after, up to @last. For a snapshot, both are its index. */
     uint64_t after, last;
     struct rguard_backup_info info;
-    uint64_t bytes;  /* This is its size, with the files that it links. */
+    bool is_followed; /* True for a piece that was written by a run that went on. */
+    uint64_t bytes;  /* This is its size, with the files that it links, and without a torn round. */
     bool is_checked; /* True once all of it has been read. */
     int error;       /* A reading has failed with this error, so the file is not used. */
 };
 
-/* The caller sets the first two fields, and zeroes the others. */
+/* The caller sets the first three fields, and zeroes the others. */
 struct rguard_archive
 {
     char path[PATH_MAX];
     const struct rguard_backup_observer *observer; /* This may be NULL. */
+    /* True if the open piece and the tail are left out, because they are being written. */
+    bool omits_newest;
 
     /* The files are in the order of their last entries, and a piece precedes a snapshot. The tail comes last. */
     struct rguard_archive_file *files;
@@ -152,6 +155,9 @@ int rguard__archive_set_aside(struct rguard_archive *a);
  * snapshot has. It loads the archive anew. */
 int rguard__archive_prune(struct rguard_archive *a, uint64_t keep);
 
+/* What was followed in one period of this many seconds counts as one run. The timer has the same period. */
+#define RGUARD_ARCHIVE_PERIOD 600u
+
 /* ---- archive_add.c: a run -------------------------------------------------------------------- */
 
 struct rguard_archive_options
@@ -166,5 +172,15 @@ struct rguard_archive_options
  * fails saves what it can. It succeeds only if the archive is then current, and restores from a confirmed state. */
 int rguard__archive_add(const char *dir, const char *top, struct rguard_archive_options how,
                         struct rguard_backup_info *info);
+
+/* ---- archive_follow.c: a run that goes on ---------------------------------------------------- */
+
+struct rguard_origin;
+
+/* Works as rguard__archive_add(), with the committed entries of @origin. If it @follows, it goes on for as long as
+ * the archive can be written, and then returns the error. It waits for @origin at its beginning for @patience_ms. */
+int rguard__archive_fetch(const struct rguard_origin *origin, const char *top,
+                          struct rguard_archive_options how, bool follows, uint64_t patience_ms,
+                          struct rguard_backup_info *info);
 
 #endif

@@ -9,9 +9,10 @@
  *
  * Invariant: an archive that restores to its end does so after each file of a run. So the snapshot that a new rejection
  * calls for is stored before that rejection. */
-#include "raftlog/storage/archive_write.h"
+#include "raftlog/storage/archive_run.h"
 
 #include "guard/support/testing.h"
+#include "raftlog/storage/archive_grow.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -24,23 +25,13 @@
 #include <unistd.h>
 
 #define LOCK_FILE "archive.lock"
-
-struct run
-{
-    const char *top;
-    struct rguard_archive_options how;
-    struct rguard_archive archive;
-    struct rguard_source from;
-    struct rguard_offers offers;
-    struct rguard_archive_writer writer;
-    bool has_forked; /* True if the source has another history than the archive. */
-    int status;      /* This is the first failure of the run, or 0. */
-};
+/* A source with operations has to fetch what it compares, and does so for this many entries. */
+#define COMPARED 256u
 
 #define FAIL(r, rv, ...) rguard__fail((r)->archive.why, sizeof(r)->archive.why, rv, __VA_ARGS__)
 
 /* Tells the user of a step that has ended with the error @rv. Returns true if that is 0. */
-static bool passes(struct run *r, int rv)
+static bool passes(struct rguard_archive_run *r, int rv)
 {
     if (rv != 0) {
         rguard__archive_note(&r->archive, "%s", r->archive.why);
@@ -50,7 +41,7 @@ static bool passes(struct run *r, int rv)
 }
 
 /* Loads the archive without the files that are known to be damaged, so that a run replaces them if it can. */
-static int reload(struct run *r)
+static int reload(struct rguard_archive_run *r)
 {
     struct rguard_archive *a = &r->archive;
     int rv = rguard__archive_set_aside(a);
@@ -61,8 +52,12 @@ static int reload(struct run *r)
 
 static int compare_entry(void *run, const struct rguard_wal_record *e)
 {
-    struct run *r = run;
+    struct rguard_archive_run *r = run;
     struct rguard_wal_record own;
+    if (r->from.ops != NULL &&
+        e->index + COMPARED < MIN(r->archive.committed.index, r->from.last)) {
+        return 0;
+    }
     /* Each founder writes the first entry itself. */
     if (e->index <= MAX(r->from.base, 1) || rguard__source_term(&r->from, e->index) != e->term) {
         return 0;
@@ -77,7 +72,7 @@ static int compare_entry(void *run, const struct rguard_wal_record *e)
 
 /* Sets r->has_forked. A sole voter that was put back can write other entries in the same term, so the newest entries
  * are compared too. */
-static void compare(struct run *r)
+static void compare(struct rguard_archive_run *r)
 {
     struct rguard_archive *a = &r->archive;
     const struct rguard_backup_sink sink = {.user = r, .entry = compare_entry};
@@ -97,7 +92,7 @@ static void compare(struct run *r)
     }
 }
 
-static int enter(struct run *r)
+static int enter(struct rguard_archive_run *r)
 {
     struct rguard_archive *a = &r->archive;
     const uint64_t cluster = r->from.member.cluster;
@@ -111,19 +106,27 @@ static int enter(struct run *r)
     return rv;
 }
 
-/* Opens the folder of the source's history. */
-static int open_archive(struct run *r)
+int rguard__run_open_archive(struct rguard_archive_run *r)
 {
+    r->has_forked = false;
     int rv = enter(r);
     if (rv != 0) {
         return rv;
     }
     compare(r);
-    return r->has_forked ? enter(r) : reload(r);
+    /* A source that has not answered may have another history. */
+    if (r->from.error != 0) {
+        return FAIL(r, r->from.error, "%s", r->from.why);
+    }
+    if (r->has_forked) {
+        return enter(r);
+    }
+    rv = rguard__archive_complete_open(&r->archive);
+    return rv != 0 ? rv : reload(r);
 }
 
 /* As in an election, a log that is less up to date than the tail may lack entries that were acknowledged. */
-static int check_not_behind(struct run *r)
+int rguard__run_check_not_behind(struct rguard_archive_run *r)
 {
     const struct rguard_archive *a = &r->archive;
     const struct rguard_source *from = &r->from;
@@ -145,8 +148,7 @@ static int check_not_behind(struct run *r)
 
 /* ---- snapshots ------------------------------------------------------------------------------- */
 
-/* Returns the newest snapshot from which the archive's log leads into the source's, or NULL. It prefers a confirmed one. */
-static const struct rguard_archive_file *last_snapshot(const struct run *r)
+const struct rguard_archive_file *rguard__run_last_snapshot(const struct rguard_archive_run *r)
 {
     /* The tail is about to be replaced, so neither its entries nor its rejections count. */
     struct rguard_archive a = r->archive;
@@ -156,19 +158,22 @@ static const struct rguard_archive_file *last_snapshot(const struct run *r)
         a.rejections.n--;
     }
     FOR_EACH_FILE (f, &a) {
-        const bool is_usable = rguard__archive_may_begin(&a, f) &&
-                               rguard__rejected_in(&r->from.rejections, f->last) == 0;
+        const bool is_usable =
+            rguard__archive_may_begin(&a, f) && rguard__rejected_in(r->rejections, f->last) == 0;
         const bool is_better = best == NULL || best->is_unconfirmed || !f->is_unconfirmed;
-        if (is_usable && is_better && rguard__archive_reach(&a, f->last) >= r->from.base) {
+        if (is_usable && is_better && rguard__archive_reach(&a, f->last) >= r->joint) {
             best = f;
         }
     }
     return best;
 }
 
-static int add_snapshot(struct run *r, const struct rguard_offer *offer)
+static int add_snapshot(struct rguard_archive_run *r, const struct rguard_offer *offer)
 {
     const int rv = rguard__archive_write_snapshot(&r->writer, offer);
+    if (rv != 0 && r->from.error != 0) {
+        return FAIL(r, r->from.error, "%s", r->from.why);
+    }
     if (rv == RGUARD_ECORRUPT || rv == -ENOENT) {
         return FAIL(r, RGUARD_ECORRUPT,
                     "%s: its snapshot at %" PRIu64 " is damaged, or was removed while it was read",
@@ -178,7 +183,7 @@ static int add_snapshot(struct run *r, const struct rguard_offer *offer)
 }
 
 /* Stores the oldest snapshot, which leaves the smallest gap. One that nobody has confirmed is the last resort. */
-static int begin_anew(struct run *r)
+static int begin_anew(struct rguard_archive_run *r)
 {
     const uint64_t before = r->archive.committed.index;
     for (size_t i = 0; i < 2 * r->offers.n; i++) {
@@ -191,7 +196,7 @@ static int begin_anew(struct run *r)
             rguard__archive_note(&r->archive, "%s", r->archive.why);
             continue;
         }
-        if (rv == 0 && before != 0 && before < r->from.base && before + 1 < offer->index) {
+        if (rv == 0 && before != 0 && before < r->joint && before + 1 < offer->index) {
             rguard__archive_note(
                 &r->archive,
                 "there is a gap: the node has compacted entries since the last run, so "
@@ -219,9 +224,9 @@ static uint64_t log_bytes(const struct rguard_archive *a, uint64_t after, uint64
 }
 
 /* Returns the source's newest confirmed snapshot if the archive is to have it, and otherwise NULL. */
-static const struct rguard_offer *due_offer(const struct run *r)
+static const struct rguard_offer *due_offer(const struct rguard_archive_run *r)
 {
-    const struct rguard_archive_file *last = last_snapshot(r);
+    const struct rguard_archive_file *last = rguard__run_last_snapshot(r);
     const struct rguard_offer *offer = NULL;
     RGUARD_ASSERT(last != NULL);
     for (size_t i = 0; i < r->offers.n; i++) {
@@ -249,12 +254,12 @@ static bool is_continued(const struct rguard_archive *a, uint64_t index)
 
 /* Continues the earliest file that no piece continues, and that the source can. As a rule that is the last piece. So
  * this also fills a hole that damage has left. */
-static int add_committed(struct run *r)
+static int add_committed(struct rguard_archive_run *r)
 {
     const struct rguard_archive *a = &r->archive;
     FOR_EACH_FILE (f, a) {
         /* The entries before a snapshot may have been deleted on purpose. */
-        const bool is_obsolete = f->last == 0 && last_snapshot(r) != f;
+        const bool is_obsolete = f->last == 0 && rguard__run_last_snapshot(r) != f;
         const bool is_in_log = f->last >= r->from.base && f->last < r->from.committed;
         if (f->kind != RGUARD_ARCHIVE_TAIL && is_in_log && !is_obsolete &&
             !is_continued(a, f->last)) {
@@ -267,7 +272,7 @@ static int add_committed(struct run *r)
     return 0;
 }
 
-static int add_tail(struct run *r)
+static int add_tail(struct rguard_archive_run *r)
 {
     const int rv = rguard__archive_write_log(&r->writer, RGUARD_ARCHIVE_TAIL, r->archive.committed,
                                              r->from.last);
@@ -276,15 +281,16 @@ static int add_tail(struct run *r)
 
 /* ---- a run ----------------------------------------------------------------------------------- */
 
-static int add(struct run *r)
+static int add(struct rguard_archive_run *r)
 {
-    int rv = check_not_behind(r);
-    if (rv == 0 && last_snapshot(r) == NULL) {
+    int rv = rguard__run_check_not_behind(r);
+    if (rv == 0 && rguard__run_last_snapshot(r) == NULL) {
         rv = begin_anew(r);
     }
     rv = rv != 0 ? rv : add_committed(r);
     rv = rv != 0 ? rv : add_tail(r);
-    const struct rguard_offer *offer = rv == 0 && last_snapshot(r) != NULL ? due_offer(r) : NULL;
+    const struct rguard_offer *offer =
+        rv == 0 && rguard__run_last_snapshot(r) != NULL ? due_offer(r) : NULL;
     if (offer != NULL) {
         rv = add_snapshot(r, offer);
         rv = rv != 0 ? rv : add_committed(r);
@@ -292,7 +298,7 @@ static int add(struct run *r)
     return rv;
 }
 
-static int check_result(struct run *r, struct rguard_backup_info *info)
+static int check_result(struct rguard_archive_run *r, struct rguard_backup_info *info)
 {
     struct rguard_archive *a = &r->archive;
     const int rv = rguard__archive_describe(a, info);
@@ -320,17 +326,19 @@ static int check_result(struct run *r, struct rguard_backup_info *info)
     return 0;
 }
 
-static int open_source(struct run *r, const char *dir)
+static int open_source(struct rguard_archive_run *r, const char *dir)
 {
     struct rguard_archive *a = &r->archive;
-    int rv = rguard__source_open(&r->from, dir, a->why, sizeof a->why);
-    for (int i = 1; i < RGUARD_SOURCE_ATTEMPTS && rv != 0 && rv != RGUARD_EREFUSED; i++) {
-        rguard__source_close(&r->from);
-        rv = rguard__source_open(&r->from, dir, a->why, sizeof a->why);
-    }
-    if (rv != 0) {
-        return rv;
-    }
+    int rv = rguard__source_open_patiently(&r->from, dir, a->why, sizeof a->why);
+    rv = rv != 0 ? rv : rguard__run_check_cluster(r);
+    r->joint = r->from.base;
+    r->rejections = &r->from.rejections;
+    return rv != 0 ? rv : rguard__source_offers(&r->from, &r->offers);
+}
+
+int rguard__run_check_cluster(struct rguard_archive_run *r)
+{
+    const char *dir = r->from.dir;
     const uint64_t cluster = r->from.member.cluster;
     if (cluster == 0) {
         return FAIL(r, RGUARD_EREFUSED,
@@ -340,7 +348,6 @@ static int open_source(struct run *r, const char *dir)
         return FAIL(r, RGUARD_EREFUSED, "%s: is of cluster %016" PRIx64 ", and not of %016" PRIx64,
                     dir, cluster, r->how.cluster);
     }
-    rguard__source_offers(&r->from, &r->offers);
     return 0;
 }
 
@@ -357,8 +364,7 @@ static int make_top(const char *top)
     return 0;
 }
 
-/* Returns a descriptor that keeps other runs out of the archive, or an error. */
-static int lock(struct run *r)
+int rguard__run_lock(struct rguard_archive_run *r)
 {
     char path[PATH_MAX];
     /* A restore of the whole archive would not see what is added there. */
@@ -385,15 +391,18 @@ static int lock(struct run *r)
     return FAIL(r, rv, "%s: cannot be created: %s", path, rguard_strerror(rv));
 }
 
-static void run_locked(struct run *r, struct rguard_contact contact,
+static void run_locked(struct rguard_archive_run *r, struct rguard_contact contact,
                        struct rguard_backup_info *info)
 {
     struct rguard_archive *a = &r->archive;
-    if (!passes(r, open_archive(r))) {
+    if (!passes(r, rguard__run_open_archive(r))) {
         return;
     }
-    r->writer = (struct rguard_archive_writer){a, &r->from, contact.at,
-                                               rguard__source_reserve(&r->from, a->path)};
+    r->writer =
+        (struct rguard_archive_writer){.archive = a,
+                                       .from = &r->from,
+                                       .taken_at = contact.at,
+                                       .reserve = rguard__source_reserve(&r->from, a->path)};
     const bool has_added = passes(r, add(r));
     /* This follows a failure too, since it may free the space that the next run needs. But a node's doubt may concern a
      * snapshot that it had given as confirmed. */
@@ -412,10 +421,10 @@ static void run_locked(struct run *r, struct rguard_contact contact,
 int rguard__archive_add(const char *dir, const char *top, struct rguard_archive_options how,
                         struct rguard_backup_info *info)
 {
-    struct run r = {.top = top, .how = how, .archive.observer = how.observer};
+    struct rguard_archive_run r = {.top = top, .how = how, .archive.observer = how.observer};
     const struct rguard_contact contact = rguard__source_contact(dir);
     /* The source comes first, or swapped arguments would leave a file in the node's directory. */
-    const int rv = open_source(&r, dir), fd = rv != 0 ? rv : lock(&r);
+    const int rv = open_source(&r, dir), fd = rv != 0 ? rv : rguard__run_lock(&r);
     if (passes(&r, MIN(fd, 0))) {
         run_locked(&r, contact, info);
         close(fd);
@@ -423,4 +432,51 @@ int rguard__archive_add(const char *dir, const char *top, struct rguard_archive_
     rguard__source_close(&r.from);
     rguard__archive_close(&r.archive);
     return r.status;
+}
+
+/* ---- a run without the log ------------------------------------------------------------------- */
+
+/* Leaves the confirmed offers from which the archive's log leads to the joint. If it @has_snapshot, a later one is
+ * left out too: a run that began there would never fetch the entries before it. */
+static void narrow_offers(struct rguard_archive_run *r, bool has_snapshot)
+{
+    struct rguard_offers *all = &r->offers;
+    size_t n = 0;
+    for (size_t i = 0; i < all->n; i++) {
+        const struct rguard_offer o = all->each[i];
+        const bool fits = rguard__archive_reach(&r->archive, o.index) >= r->joint &&
+                          (!has_snapshot || o.index <= r->joint);
+        if (fits && o.is_confirmed && rguard__rejected_in(r->rejections, o.index) == 0) {
+            all->each[n++] = o;
+        }
+    }
+    all->n = n;
+}
+
+int rguard__run_tend(struct rguard_archive_run *r)
+{
+    struct rguard_archive *a = &r->archive;
+    struct rguard_backup_info info;
+    RGUARD_ASSERT(a->omits_newest);
+    if (!passes(r, rguard__archive_load(a)) || !passes(r, reload(r))) {
+        return r->status;
+    }
+    r->writer =
+        (struct rguard_archive_writer){.archive = a,
+                                       .from = &r->from,
+                                       .taken_at = r->from.contact.at,
+                                       .reserve = rguard__source_reserve(&r->from, a->path)};
+    const bool has_snapshot = rguard__run_last_snapshot(r) != NULL;
+    narrow_offers(r, has_snapshot);
+    if (!has_snapshot) {
+        (void)passes(r, begin_anew(r));
+        return r->status;
+    }
+    const struct rguard_offer *offer = due_offer(r);
+    const bool has_added = offer == NULL || passes(r, add_snapshot(r, offer));
+    (void)passes(r, rguard__archive_prune(a, r->offers.has_doubts ? 0 : r->how.keep));
+    if (passes(r, reload(r)) && has_added) {
+        (void)passes(r, check_result(r, &info));
+    }
+    return r->status;
 }

@@ -6,11 +6,13 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <fnmatch.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <string.h>
 #include <sys/param.h>
+#include <unistd.h>
 
 /* A sink ends a reading with this result when it has seen the head. */
 #define HAS_HEAD 1
@@ -22,6 +24,8 @@ void rguard__archive_name(struct rguard_archive_file *f)
     if (f->kind == RGUARD_ARCHIVE_SNAPSHOT) {
         snprintf(f->name, sizeof f->name, "snapshot-%020" PRIu64 "%s", f->last,
                  f->is_unconfirmed ? "-unconfirmed" : "");
+    } else if (f->is_open) {
+        snprintf(f->name, sizeof f->name, "log-%020" PRIu64 "-open", f->after);
     } else if (f->kind == RGUARD_ARCHIVE_PIECE) {
         snprintf(f->name, sizeof f->name, "log-%020" PRIu64 "-%020" PRIu64 "%s", f->after, f->last,
                  f->has_rejections ? "-rejects" : "");
@@ -42,6 +46,10 @@ static bool parse_name(const char *name, struct rguard_archive_file *f)
                f->after < f->last) {
         f->kind = RGUARD_ARCHIVE_PIECE;
         f->has_rejections = strstr(name, "-rejects") != NULL;
+    } else if (sscanf(name, "log-%20" SCNu64, &f->after) == 1 && f->after < INT64_MAX) {
+        f->kind = RGUARD_ARCHIVE_PIECE;
+        f->is_open = true;
+        f->last = f->after + 1;
     }
     rguard__archive_name(f);
     return strcmp(f->name, name) == 0 && f->last < INT64_MAX;
@@ -86,14 +94,34 @@ void rguard__archive_note(const struct rguard_archive *a, const char *fmt, ...)
     }
 }
 
+static int copy_name(void *to, const char *name)
+{
+    snprintf(to, RGUARD_ARCHIVE_NAME_BYTES, "%s", name);
+    return 1;
+}
+
+/* Finds the @name that the open piece @f has been given. Returns false if it has none yet. */
+static bool find_completed(const struct rguard_archive *a, const struct rguard_archive_file *f,
+                           char name[RGUARD_ARCHIVE_NAME_BYTES])
+{
+    char pattern[RGUARD_ARCHIVE_NAME_BYTES];
+    snprintf(pattern, sizeof pattern, "log-%020" PRIu64 "-+([0-9])?(-rejects)", f->after);
+    return rguard__each_name(a->path, pattern, copy_name, name) == 1;
+}
+
 int rguard__archive_read_file(struct rguard_archive *a, const struct rguard_archive_file *f,
                               struct rguard_backup *b, const struct rguard_backup_sink *sink)
 {
-    char path[PATH_MAX];
+    char path[PATH_MAX], name[RGUARD_ARCHIVE_NAME_BYTES];
     b->is_piece = f->kind != RGUARD_ARCHIVE_SNAPSHOT;
     b->observer = b->verb != NULL ? a->observer : NULL;
-    const int rv = rguard__backup_read_file(b, rguard__archive_path(a, f->name, path), sink, a->why,
-                                            sizeof a->why);
+    b->stops_at = f->is_open && b->stops_at == 0 ? f->last : b->stops_at;
+    int rv = rguard__backup_read_file(b, rguard__archive_path(a, f->name, path), sink, a->why,
+                                      sizeof a->why);
+    if (rv == -ENOENT && f->is_open && find_completed(a, f, name)) {
+        rv = rguard__backup_read_file(b, rguard__archive_path(a, name, path), sink, a->why,
+                                      sizeof a->why);
+    }
     b->path = NULL;
     /* A linked file that is missing is damage, unlike a file that a run has just deleted. */
     return b->lacks_links ? RGUARD_ECORRUPT : rv;
@@ -113,6 +141,73 @@ int rguard__archive_check_file(struct rguard_archive *a, struct rguard_archive_f
     return f->error;
 }
 
+/* ---- where an open piece ends ---------------------------------------------------------------- */
+
+struct scan
+{
+    struct rguard_archive_file *file;
+    struct rguard_backup read;
+    bool has_rejections;
+};
+
+static int scan_entry(void *scan, const struct rguard_wal_record *e)
+{
+    struct scan *s = scan;
+    struct rguard_archive_file *f = s->file;
+    s->has_rejections |= rguard__rejected_by(e) != 0;
+    if (e->index == s->read.round.last) {
+        f->info = s->read.info;
+        f->info.last_index = f->last = e->index;
+        f->info.last_term = e->term;
+        f->info.taken_at = s->read.round.taken_at;
+        f->is_followed = s->read.is_followed;
+        f->bytes = s->read.done;
+        f->has_rejections = s->has_rejections;
+    }
+    return 0;
+}
+
+/* Returns the last entry of the rounds that begin after the first one which @f cannot give, or 0 if none does. @size
+ * is what the file had when it was read. */
+static uint64_t last_beyond(const struct rguard_archive *a, const struct rguard_archive_file *f,
+                            uint64_t size)
+{
+    char path[PATH_MAX];
+    const size_t len = size - f->bytes;
+    const int fd = open(rguard__archive_path(a, f->name, path), O_RDONLY | O_CLOEXEC);
+    uint8_t *rest = fd >= 0 ? malloc(len + 1) : NULL;
+    const ssize_t got = rest != NULL ? pread(fd, rest, len, (off_t)f->bytes) : 0;
+    uint64_t last = 0;
+    for (ssize_t at = 1; at + (ssize_t)RGUARD_ROUND_BYTES <= got; at++) {
+        struct rguard_round round;
+        if (rest[at] == RGUARD_ROUND_MAGIC[0] &&
+            rguard__round_decode(rest + at, f->info.cluster, &round) && round.after >= f->last) {
+            last = round.last;
+        }
+    }
+    free(rest);
+    if (fd >= 0) {
+        close(fd);
+    }
+    return last;
+}
+
+/* Each round is durable before the next is written, and before the head names it. So only the last can be torn. */
+static void scan_open(struct rguard_archive *a, struct rguard_archive_file *f)
+{
+    struct scan s = {.file = f, .read.stops_at = INT64_MAX};
+    const struct rguard_backup_sink sink = {.user = &s, .entry = scan_entry};
+    f->error = rguard__archive_read_file(a, f, &s.read, &sink);
+    if (f->error != RGUARD_ECHECKSUM || f->bytes == 0 || s.read.info.snapshot_index != f->after) {
+        f->error = f->error != 0 ? f->error : RGUARD_ECHECKSUM;
+        return;
+    }
+    const uint64_t last =
+        MAX(s.read.info.last_index, last_beyond(a, f, MAX(s.read.total, f->bytes)));
+    f->error = last > f->last ? RGUARD_ECHECKSUM : 0;
+    f->last = MAX(f->last, last);
+}
+
 /* ---- loading --------------------------------------------------------------------------------- */
 
 struct loading
@@ -129,10 +224,14 @@ static int take_head(void *loading, const struct rguard_backup *b, rguard_stream
     struct rguard_archive_file *f = l->file;
     const bool is_tail = f->kind == RGUARD_ARCHIVE_TAIL;
     (void)in;
+    if (f->is_open) {
+        return f->has_rejections ? 0 : HAS_HEAD;
+    }
     if (!is_tail && (b->info.snapshot_index != f->after || b->info.last_index != f->last)) {
         return RGUARD_ECHECKSUM;
     }
     f->info = b->info;
+    f->is_followed = b->is_followed;
     f->after = b->info.snapshot_index;
     f->last = b->info.last_index;
     f->bytes = b->total + b->linked_bytes;
@@ -162,10 +261,11 @@ static void load_file(struct rguard_archive *a, struct rguard_archive_file *f)
     const struct rguard_backup_sink sink = {&l, take_head, take_entry};
     struct rguard_backup b = {.verb = NULL};
     const size_t before = a->rejections.n;
-    const int rv = rguard__archive_read_file(a, f, &b, &sink);
+    const int rv = f->error != 0 ? f->error : rguard__archive_read_file(a, f, &b, &sink);
+    const bool is_new_error = f->error == 0 && rv != 0 && rv != HAS_HEAD;
     f->error = rv == HAS_HEAD ? 0 : rv;
     f->is_checked = rv == 0;
-    if (f->error != 0) {
+    if (is_new_error) {
         rguard__archive_note(a, "%s", a->why);
     }
     if (f->kind == RGUARD_ARCHIVE_TAIL) {
@@ -189,12 +289,36 @@ static int add_file(struct rguard_archive *a, const struct rguard_archive_file *
     return 0;
 }
 
+static bool has_piece_after(const struct rguard_archive *a, uint64_t index)
+{
+    FOR_EACH_FILE (f, a) {
+        if (f->kind == RGUARD_ARCHIVE_PIECE && f->after == index) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static int add_name(void *archive, const char *name)
 {
     struct rguard_archive *a = archive;
     struct rguard_archive_file f;
     a->n_set_aside += fnmatch("*" RGUARD_SUFFIX_DAMAGED, name, 0) == 0;
-    return parse_name(name, &f) ? add_file(a, &f) : 0;
+    if (!parse_name(name, &f) ||
+        (a->omits_newest && (f.is_open || f.kind == RGUARD_ARCHIVE_TAIL))) {
+        return 0;
+    }
+    /* A copy of the archive keeps the open piece beside the complete one, whose name is listed first. */
+    if (f.is_open && has_piece_after(a, f.after)) {
+        return 0;
+    }
+    if (f.is_open) {
+        scan_open(a, &f);
+    }
+    if (f.error != 0) {
+        rguard__archive_note(a, "%s", a->why);
+    }
+    return add_file(a, &f);
 }
 
 static int by_last(const void *a, const void *b)

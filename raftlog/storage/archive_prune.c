@@ -24,8 +24,8 @@
 #include <unistd.h>
 
 #define LINKED RGUARD_PREFIX_SHARED RGUARD_HEX16 RGUARD_HEX16
-#define DRAFT                                                                          \
-    "@(snapshot-+([0-9])?(-unconfirmed)|log-+([0-9])-+([0-9])?(-rejects)|tail|" LINKED \
+#define DRAFT                                                                                  \
+    "@(snapshot-+([0-9])?(-unconfirmed)|log-+([0-9])-@(+([0-9])?(-rejects)|open)|tail|" LINKED \
     ")" RGUARD_INFIX_DRAFT "??????"
 
 static int fail(struct rguard_archive *a, int rv)
@@ -81,22 +81,36 @@ int rguard__archive_set_aside(struct rguard_archive *a)
 
 /* ---- snapshots and pieces -------------------------------------------------------------------- */
 
-/* Returns the piece of the oldest among the last @keep runs that have added entries, or NULL. */
+/* Tells whether the piece @f counts as written by the same run as the @next one. */
+static bool is_of_same_run(const struct rguard_archive_file *f,
+                           const struct rguard_archive_file *next)
+{
+    if (f->is_followed && next->is_followed) {
+        return f->info.taken_at / RGUARD_ARCHIVE_PERIOD ==
+               next->info.taken_at / RGUARD_ARCHIVE_PERIOD;
+    }
+    return f->last == next->last;
+}
+
+/* Returns the first piece of the oldest among the last @keep runs that have added entries, or NULL. */
 static const struct rguard_archive_file *oldest_kept(const struct rguard_archive *a, uint64_t keep)
 {
-    uint64_t later = UINT64_MAX;
+    const struct rguard_archive_file *kept = NULL;
+    uint64_t runs = 0;
     for (size_t i = a->n; i-- > 0;) {
         const struct rguard_archive_file *f = &a->files[i];
-        /* Two pieces with the same end may be of one run. */
-        if (f->kind != RGUARD_ARCHIVE_PIECE || f->last == later) {
+        if (f->kind != RGUARD_ARCHIVE_PIECE) {
             continue;
         }
-        later = f->last;
-        if (--keep == 0) {
-            return f;
+        const bool is_new_run = kept == NULL || !is_of_same_run(f, kept);
+        if (is_new_run && runs == keep) {
+            break;
         }
+        /* The last period may only just have begun. */
+        runs += kept == NULL ? !f->is_followed : is_new_run;
+        kept = f;
     }
-    return NULL;
+    return runs == keep ? kept : NULL;
 }
 
 static bool covers(const struct rguard_archive *a, const struct rguard_archive_file *f)

@@ -123,6 +123,7 @@ struct reading
     bool has_snapshot;
     bool has_failed;          /* True if a file could not be read. */
     struct rguard_log_end at; /* The entries up to this one have been passed on. */
+    uint64_t end;             /* The part ends with this entry, unless this is 0. */
 };
 
 /* The sink follows the file's progress through the state, and so is given that file, with the info of the whole. */
@@ -165,6 +166,8 @@ static int read_file(struct reading *r, struct rguard_archive_file *f)
     struct rguard_archive *a = r->archive;
     uint8_t crc[4];
     r->file = (struct rguard_backup){.verb = r->whole->observer != NULL ? r->whole->verb : NULL};
+    /* A piece may have grown since the part was chosen. */
+    r->file.stops_at = f->kind == RGUARD_ARCHIVE_PIECE && f->last > r->end ? r->end : 0;
     const int rv = rguard__archive_read_file(a, f, &r->file, &sink);
     if (rv == RGUARD_EREFUSED) {
         return rguard__fail(a->why, sizeof a->why, rv,
@@ -210,6 +213,7 @@ static int read_part(struct reading *r, struct rguard_archive_file *base, uint64
 {
     struct rguard_archive *a = r->archive;
     r->at = (struct rguard_log_end){base->info.last_term, base->last};
+    r->end = end;
     r->whole->info = info_of(a, base, end);
     r->whole->mitigations = a->mitigations;
     r->whole->total = r->whole->crc = 0;

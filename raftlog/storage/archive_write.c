@@ -19,8 +19,7 @@ struct writing
     const struct rguard_link *link; /* This linked file is being copied. */
 };
 
-/* Fails before the node would, if the archive is to grow by @bytes. */
-static int check_space(const struct rguard_archive_writer *w, uint64_t bytes)
+int rguard__archive_check_space(const struct rguard_archive_writer *w, uint64_t bytes)
 {
     struct rguard_archive *a = w->archive;
     struct statvfs disk;
@@ -41,7 +40,7 @@ static int write_file(const struct rguard_archive_writer *w, const char *name, u
 {
     struct rguard_archive *a = w->archive;
     char path[PATH_MAX];
-    int rv = check_space(w, bytes);
+    int rv = rguard__archive_check_space(w, bytes);
     if (rv != 0) {
         return rv;
     }

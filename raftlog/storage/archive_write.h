@@ -15,8 +15,11 @@ struct rguard_archive_writer
     const struct rguard_source *from;
     uint64_t taken_at; /* The files get this date. */
     uint64_t reserve;  /* So many bytes must stay free. */
+    bool follows;      /* True in a run that goes on. */
 };
 
+/* Fails before the node would, if the archive is to grow by @bytes. */
+int rguard__archive_check_space(const struct rguard_archive_writer *w, uint64_t bytes);
 /* Writes the entries that follow @after, up to @last, as a piece or as the tail. */
 int rguard__archive_write_log(const struct rguard_archive_writer *w, enum rguard_archive_kind kind,
                               struct rguard_log_end after, uint64_t last);

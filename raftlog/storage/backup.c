@@ -243,7 +243,7 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
     struct saving s;
-    if (eaccess(file, F_OK) == 0) {
+    if (how.stream == NULL && eaccess(file, F_OK) == 0) {
         return rguard__fail(errmsg, errmsg_cap, -EEXIST, "%s: exists, and is left alone", file);
     }
     if (how.is_stopped && rguard__member_runs(dir, rguard__wal_is_locked)) {
@@ -268,7 +268,7 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
     s.info.taken_at = contact.at;
     s.is_cut_off = contact.runs && !contact.is_current;
     const struct rguard_backup_filler filler = {.fill = copy_all, .user = &s};
-    rv = rguard__backup_write(file, &filler, &(struct rguard_backup){.observer = how.observer});
+    rv = rguard__backup_store(file, &how, &filler);
     char snapshot[64];
     rguard__snapshot_name(snapshot, s.info.snapshot_index, s.info.snapshot_term);
     const bool is_lost =

@@ -42,7 +42,7 @@ int rguard__backup_before_change(void)
     return RGUARD_FP_NEGERR("raftlog/backup.name", "before a name of a backup is given or removed");
 }
 
-static int give_name(const char *draft, const char *file, bool replaces)
+int rguard__backup_give_name(const char *draft, const char *file, bool replaces)
 {
     int rv = rguard__backup_before_change();
     if (rv != 0) {
@@ -55,17 +55,22 @@ static int give_name(const char *draft, const char *file, bool replaces)
     return rv == 0 ? rguard__sync_name(file) : -errno;
 }
 
+int rguard__backup_draft(const char *file, char draft[PATH_MAX])
+{
+    if (snprintf(draft, PATH_MAX, "%s" RGUARD_INFIX_DRAFT "XXXXXX", file) >= PATH_MAX) {
+        return -ENAMETOOLONG;
+    }
+    const int fd = mkostemp(draft, O_CLOEXEC);
+    return fd >= 0 ? fd : -errno;
+}
+
 int rguard__backup_write(const char *file, const struct rguard_backup_filler *filler,
                          struct rguard_backup *again)
 {
     char draft[PATH_MAX];
-    if (snprintf(draft, sizeof draft, "%s" RGUARD_INFIX_DRAFT "XXXXXX", file) >=
-        (int)sizeof draft) {
-        return -ENAMETOOLONG;
-    }
-    int fd = mkostemp(draft, O_CLOEXEC);
+    const int fd = rguard__backup_draft(file, draft);
     if (fd < 0) {
-        return -errno;
+        return fd;
     }
     FILE *out = fdopen(fd, "w");
     if (out == NULL) {
@@ -78,10 +83,25 @@ int rguard__backup_write(const char *file, const struct rguard_backup_filler *fi
         again->path = file;
     }
     if (rv == 0) {
-        rv = give_name(draft, file, filler->replaces);
+        rv = rguard__backup_give_name(draft, file, filler->replaces);
     }
     if (rv != 0) {
         (void)unlink(draft);
     }
     return rv;
+}
+
+int rguard__backup_store(const char *file, const struct rguard_saving_options *how,
+                         const struct rguard_backup_filler *filler)
+{
+    if (how->stream == NULL) {
+        return rguard__backup_write(file, filler,
+                                    &(struct rguard_backup){.observer = how->observer});
+    }
+    const int rv = filler->fill(filler->user, how->stream);
+    if (rv != 0 || fflush(how->stream) != 0) {
+        return rv != 0 ? rv : -errno;
+    }
+    /* A pipe cannot be synced. */
+    return fsync(fileno(how->stream)) == 0 || errno == EINVAL ? 0 : -errno;
 }

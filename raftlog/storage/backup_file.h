@@ -8,6 +8,7 @@
 
 #include <raftguard/backup.h>
 
+#include <limits.h>
 #include <stdio.h>
 
 /* An entry takes this many bytes of the file beside its data. */
@@ -62,20 +63,37 @@ struct rguard_archive_choice
     uint64_t end;
 };
 
+/* A piece of an archive's log may consist of rounds, each with the entries that were fetched together. */
+struct rguard_round
+{
+    uint64_t after, last; /* It has the entries after @after, up to @last. */
+    /* By the tool's clock, in ms since 1970, they were committed after @since_ms, and by @by_ms. The first is 0 if it
+     * is not known. */
+    uint64_t since_ms, by_ms;
+    uint64_t taken_at; /* The archive has this date once it has the round. */
+};
+
+/* A round begins with this magic number, in a head that takes so many bytes of the file. */
+#define RGUARD_ROUND_MAGIC "RGROUND1"
+#define RGUARD_ROUND_BYTES 60u
+
 /* This is a backup or a bundle that is being written or read. Each use begins with a struct that is
- * zero except for what the caller chooses: the first five fields, and for writing the content. */
+ * zero except for what the caller chooses: the first six fields, and for writing the content. */
 struct rguard_backup
 {
     bool is_bundle;
     /* True for a piece of an archive's log. It has no state, and its info names the entry before it as the snapshot. */
     bool is_piece;
+    /* Unless this is 0, a reading ends after this entry, whatever the head says, and whatever follows. */
+    uint64_t stops_at;
     struct rguard_archive_choice choice;
     /* The observer may be NULL. It is given the verb. */
     const struct rguard_backup_observer *observer;
     const char *verb;
 
     FILE *file;
-    uint64_t left; /* This many bytes have not been read yet. */
+    uint64_t left;  /* This many bytes have not been read yet. */
+    bool is_stream; /* True if the file's size is not known, so that @left is only a limit. */
     /* So many bytes of the file's total, and of the snapshot's data, are written or read. */
     uint64_t done, total, state_done;
     /* This is the running CRC32C of the file's content so far, without the checksums stored in
@@ -91,6 +109,10 @@ struct rguard_backup
     uint64_t voters[RGUARD_MAX_MEMBERS];
     /* These are true if the node ran without a quorum, and if no peer had confirmed its snapshot. */
     bool is_cut_off, is_unconfirmed;
+    /* True for a piece that consists of rounds. A sink finds that of its entry in @round. */
+    bool has_rounds;
+    bool is_followed; /* True if the run that has written them went on. */
+    struct rguard_round round;
     struct rguard__mitigations mitigations; /* These are the node's. A zeroed table has none. */
     /* These files of the snapshot lie beside the file, or this is NULL. A reading sets it only for its sink. */
     const struct rguard_links *links;
@@ -112,6 +134,12 @@ int rguard__backup_put_state(struct rguard_backup *b, rguard_stream *state);
  * order. */
 int rguard__backup_put_entry(struct rguard_backup *b, const struct rguard_wal_record *entry);
 
+/* Writes the head of a round, which its entries are to follow. */
+int rguard__backup_put_round(struct rguard_backup *b, const struct rguard_round *round);
+/* Returns false unless @bytes are the intact head of a round of @cluster. */
+bool rguard__round_decode(const uint8_t bytes[RGUARD_ROUND_BYTES], uint64_t cluster,
+                          struct rguard_round *out);
+
 /* A sink receives the content of a backup as it is read and verified: a stream of the snapshot's
  * data, which is empty if there is none, then each log entry. The data is valid only during the
  * call. An error from the sink ends the reading. A sink that needs no state has NULL for it. */
@@ -132,6 +160,10 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
 int rguard__backup_read_file(struct rguard_backup *b, const char *path,
                              const struct rguard_backup_sink *sink, char *errmsg, size_t cap);
 
+/* Works likewise on a backup that comes from the pipe @in, which @errmsg calls @name. */
+int rguard__backup_read_stream(struct rguard_backup *b, FILE *in, const char *name,
+                               const struct rguard_backup_sink *sink, char *errmsg, size_t cap);
+
 /* A filler writes the content of a file. */
 struct rguard_backup_filler
 {
@@ -144,6 +176,10 @@ struct rguard_backup_filler
  * NULL for a file of another format. */
 int rguard__backup_write(const char *file, const struct rguard_backup_filler *filler,
                          struct rguard_backup *again);
+/* Creates a file with an unfinished name for @file, which it writes to @draft. Returns a descriptor, or -errno. */
+int rguard__backup_draft(const char *file, char draft[PATH_MAX]);
+/* Durably renames @draft to @file. Unless it @replaces, it fails if that exists. */
+int rguard__backup_give_name(const char *draft, const char *file, bool replaces);
 /* Returns 0. This is a failpoint, which precedes each change of the names in an archive. */
 int rguard__backup_before_change(void);
 
@@ -163,11 +199,16 @@ struct rguard_saving_options
     /* True if the node must have stopped, which the backup then records. */
     bool is_stopped;
     const struct rguard_backup_observer *observer; /* This may be NULL. */
+    /* Unless this is NULL, the backup is written here, and the file's name serves only for messages. */
+    FILE *stream;
 };
 
 /* Works as rguard_backup_save(). It also returns RGUARD_ELOCKED if the node should have stopped, and runs. */
 int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_options how,
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
+/* Has @filler write the backup @file, or how->stream. */
+int rguard__backup_store(const char *file, const struct rguard_saving_options *how,
+                         const struct rguard_backup_filler *filler);
 /* Returns what is wrong with a backup that has these flags, or NULL. */
 const char *rguard__backup_flaw(bool is_cut_off, bool is_unconfirmed);
 /* Returns the index of the entry that the log entry @e rejects, or 0 if it is no rejection. */

@@ -13,6 +13,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
@@ -25,6 +26,8 @@
 /* A running node is asked for a current contact so many times, with this pause. */
 #define LOOKS    30u
 #define PAUSE_MS 100u
+/* A node with an empty state needs so many free bytes. */
+#define LEAST_RESERVE (32u << 20)
 
 static int stat_in(const char *dir, const char *name, struct stat *st)
 {
@@ -45,7 +48,7 @@ static uint64_t last_write(const char *dir)
     return is_known ? (uint64_t)st.st_mtime : 0;
 }
 
-static struct rguard_contact look_for_contact(const char *dir)
+struct rguard_contact rguard__source_contact_now(const char *dir)
 {
     const bool runs = rguard__member_runs(dir, rguard__wal_shows_writer);
     uint64_t ms;
@@ -61,10 +64,10 @@ static struct rguard_contact look_for_contact(const char *dir)
 
 struct rguard_contact rguard__source_contact(const char *dir)
 {
-    struct rguard_contact c = look_for_contact(dir);
+    struct rguard_contact c = rguard__source_contact_now(dir);
     for (unsigned i = 0; i < LOOKS && c.runs && !c.is_current; i++) {
         (void)usleep(PAUSE_MS * 1000);
-        c = look_for_contact(dir);
+        c = rguard__source_contact_now(dir);
     }
     return c;
 }
@@ -128,7 +131,7 @@ static void find_contested(struct rguard_source *s)
 }
 
 /* A table that cannot be read is left out, as the node would leave it. */
-static void find_mitigations(struct rguard_source *s)
+void rguard__source_find_mitigations(struct rguard_source *s)
 {
     struct rguard_disk *folder;
     void *bytes;
@@ -178,21 +181,44 @@ int rguard__source_open(struct rguard_source *s, const char *dir, char *errmsg, 
     s->last = report.last_index;
     find_committed(s);
     find_contested(s);
-    find_mitigations(s);
+    rguard__source_find_mitigations(s);
     rv = find_rejections(s);
     return rv == 0 ? 0 : rguard__fail(errmsg, cap, rv, "%s: %s", dir, rguard_strerror(rv));
 }
 
+int rguard__source_open_patiently(struct rguard_source *s, const char *dir, char *errmsg,
+                                  size_t cap)
+{
+    int rv = rguard__source_open(s, dir, errmsg, cap);
+    for (int i = 1; i < RGUARD_SOURCE_ATTEMPTS && rv != 0 && rv != RGUARD_EREFUSED; i++) {
+        rguard__source_close(s);
+        rv = rguard__source_open(s, dir, errmsg, cap);
+    }
+    return rv;
+}
+
 void rguard__source_close(struct rguard_source *s)
 {
+    if (s->ops != NULL) {
+        s->ops->close(s);
+    }
     free(s->rejections.each);
     (void)rguard_wal_close(s->wal);
     *s = (struct rguard_source){.wal = NULL};
 }
 
+int rguard__source_fail(struct rguard_source *s, int rv, const char *fmt, ...)
+{
+    va_list args;
+    va_start(args, fmt);
+    (void)vsnprintf(s->why, sizeof s->why, fmt, args);
+    va_end(args);
+    return s->error = rv;
+}
+
 uint64_t rguard__source_term(const struct rguard_source *s, uint64_t index)
 {
-    return rguard__wal_term(s->wal, index);
+    return s->ops != NULL ? s->ops->term(s, index) : rguard__wal_term(s->wal, index);
 }
 
 bool rguard__source_continues(const struct rguard_source *s, uint64_t index, uint64_t term)
@@ -203,6 +229,9 @@ bool rguard__source_continues(const struct rguard_source *s, uint64_t index, uin
 
 int rguard__source_read(const struct rguard_source *s, uint64_t index, struct rguard_wal_record *e)
 {
+    if (s->ops != NULL) {
+        return s->ops->read(s, index, e);
+    }
     int rv = rguard_wal_stat(s->wal, index, e);
     void *data = rv == 0 ? malloc((size_t)e->len + 1) : NULL;
     if (rv == 0) {
@@ -260,8 +289,11 @@ static bool could_begin(const struct rguard_source *s, struct found *f)
            rguard__snapshot_read(s->disk, f, &s->member, false, NULL) == 0;
 }
 
-void rguard__source_offers(const struct rguard_source *s, struct rguard_offers *out)
+int rguard__source_offers(struct rguard_source *s, struct rguard_offers *out)
 {
+    if (s->ops != NULL) {
+        return s->ops->offers(s, out);
+    }
     const bool is_contradicted = rguard__marker_in(s->dir, RGUARD_MARKER_CONTRADICTED) != 0;
     struct listing l = {.n = 0};
     *out = (struct rguard_offers){.has_doubts = is_contradicted || s->contested != UINT64_MAX};
@@ -277,6 +309,7 @@ void rguard__source_offers(const struct rguard_source *s, struct rguard_offers *
             out->each[out->n++] = (struct rguard_offer){f->index, f->term, is_confirmed};
         }
     }
+    return 0;
 }
 
 /* ---- the node's space ------------------------------------------------------------------------ */
@@ -304,15 +337,22 @@ static int add_usage(void *usage, const char *name)
  * its next snapshot, or it would keep less log (rguard__compaction_needs()). */
 uint64_t rguard__source_reserve(const struct rguard_source *s, const char *path)
 {
+    const char *dir = s->ops != NULL ? s->neighbour : s->dir;
+    struct rguard_disk *folder;
     struct stat own, other;
-    if (stat(s->dir, &own) == 0 && stat(path, &other) == 0 && own.st_dev != other.st_dev) {
+    if (dir == NULL ||
+        (stat(dir, &own) == 0 && stat(path, &other) == 0 && own.st_dev != other.st_dev)) {
         return 0;
     }
-    struct usage used = {.dir = s->dir};
-    struct raft_snapshot *newest = rguard__snapshot_before(s->disk, &s->member, UINT64_MAX, false);
+    if (rguard__disk_folder(dir, &folder) != 0) {
+        return LEAST_RESERVE;
+    }
+    struct usage used = {.dir = dir};
+    struct raft_snapshot *newest = rguard__snapshot_before(folder, &s->member, UINT64_MAX, false);
     const uint64_t state = newest != NULL ? rguard__snapshot_bytes(newest) : 0;
-    const uint64_t in_all = 3 * state + (24u << 20), for_next = state / 2 * 3 + (32u << 20);
+    const uint64_t in_all = 3 * state + (24u << 20), for_next = state / 2 * 3 + LEAST_RESERVE;
     rguard__snapshot_free(newest);
-    (void)s->disk->ops->list(s->disk, add_usage, &used);
+    (void)folder->ops->list(folder, add_usage, &used);
+    folder->ops->destroy(folder);
     return MAX(in_all - MIN(in_all, used.bytes), for_next);
 }

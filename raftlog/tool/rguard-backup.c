@@ -6,6 +6,7 @@
 #include "raftlog/storage/archive.h"
 #include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/bundle.h"
+#include "raftlog/tool/backup/backup.h"
 
 #include <raftguard/backup.h>
 #include <raftguard/failpoint.h>
@@ -27,8 +28,8 @@
 enum { GO_ON = -1, CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64 };
 
 static const char usage[] =
-    "usage: rguard-backup save DIR FILE [--oldest] [--stopped]\n"
-    "       rguard-backup archive DIR FOLDER [--keep N] [--cluster ID]\n"
+    "usage: rguard-backup save DIR|ADDRESS... FILE [--oldest] [--stopped]\n"
+    "       rguard-backup archive DIR|ADDRESS... FOLDER [--follow] [--keep N] [--cluster ID]\n"
     "       rguard-backup check FILE...\n"
     "       rguard-backup list FILE\n"
     "       rguard-backup restore FILE... DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
@@ -39,17 +40,26 @@ static const char usage[] =
     "Several backups of one cluster count as one, if their logs overlap. That has the earliest\n"
     "snapshot among them, and the most up-to-date log. The FOLDER of an archive is read as a "
     "FILE.\n"
+    "The FILE - is standard input or output. ADDRESS is the HOST:PORT at which any member listens\n"
+    "for its peers, or a list of such.\n"
     "\n"
-    "  save        what the node of DIR, running or not, has on its disk, into a new FILE\n"
-    "  archive     adds what is new in DIR to the archive FOLDER, and fails unless that is "
-    "current\n"
+    "  save        what the node of DIR, running or not, has on its disk, or every write that the\n"
+    "              cluster has acknowledged, into a new FILE\n"
+    "  archive     adds what is new to the archive FOLDER, and fails unless that is current\n"
     "  check       reads all of FILE, a backup or a bundle, and says which --to-index it allows\n"
     "  list        prints the commands and rejections in FILE, each with its index\n"
     "  restore     makes DIR, empty or missing, that of member N of a new cluster\n"
     "  export      copies a bundle, with the files that it links, into one new FILE. That begins\n"
     "              at the snapshot of an earlier BACKUP, if one is given\n"
     "  metrics     prints the date of an archive for Prometheus\n"
-    "  --keep      deletes what is not needed to undo the last N runs that have added entries\n"
+    "  --follow    archive goes on, at most a second behind, until it is ended\n"
+    "  --keep      deletes what is not needed to undo the last N runs that have added entries.\n"
+    "              With --follow, ten minutes count as a run\n"
+    "  --key-file  the cluster key, for an ADDRESS\n"
+    "  --cert, --cert-key, --ca  or a member's certificate. With neither: loopback only\n"
+    "  --group     this group of the multi-Raft hosts at an ADDRESS\n"
+    "  --timeout   how many seconds to wait for a leader, or with --follow for the first; default "
+    "30\n"
     "  --peers     all members of that cluster\n"
     "  --cluster   the member with the lowest id is restored first, and prints the cluster's\n"
     "              new id. Each of the others is given it here, once. With archive, it confirms\n"
@@ -62,6 +72,9 @@ static const char usage[] =
     "  --json      prints JSON\n"
     "  -h, --help, --version\n"
     "\n"
+    "RGUARD_KEY_FILE, RGUARD_CERT, RGUARD_CERT_KEY and RGUARD_CA in the environment stand in for\n"
+    "credentials that are not given.\n"
+    "\n"
     "exit: 0 done, 1 could not, 64 bad usage\n";
 
 struct args
@@ -70,8 +83,12 @@ struct args
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     struct rguard_saving_options how;
     uint64_t keep;
-    bool json;
+    bool json, follows;
+    /* These are the cluster's addresses, if there are any, and its credentials. */
+    struct st_options target;
 };
+
+#define DEFAULT_TIMEOUT_MS 30000u
 
 static int misused(const char *what, const char *why)
 {
@@ -89,8 +106,10 @@ static int failed(const char *why)
  * and anything else a new line every two seconds. A short command shows none. */
 struct progress
 {
-    bool terminal, shown;
-    uint64_t next_ms;
+    bool terminal;
+    /* An archive may be written by two threads. */
+    atomic_bool shown;
+    _Atomic uint64_t next_ms;
 };
 
 static uint64_t now_ms(void)
@@ -108,9 +127,13 @@ static void show_progress(void *user, const char *verb, uint64_t done, uint64_t 
     }
     p->next_ms = now_ms() + (p->terminal ? 200 : 2000);
     p->shown = true;
-    (void)fprintf(stderr, "%srguard-backup: %s %" PRIu64 " of %" PRIu64 " MiB%s",
-                  p->terminal ? "\r" : "", verb, done >> 20, (total > done ? total : done) >> 20,
-                  p->terminal ? "\033[K" : "\n");
+    char of[32] = "";
+    /* The size of what comes through a pipe is not known. */
+    if (total != 0) {
+        snprintf(of, sizeof of, " of %" PRIu64, (total > done ? total : done) >> 20);
+    }
+    (void)fprintf(stderr, "%srguard-backup: %s %" PRIu64 "%s MiB%s", p->terminal ? "\r" : "", verb,
+                  done >> 20, of, p->terminal ? "\033[K" : "\n");
 }
 
 static void end_progress(struct progress *p)
@@ -174,6 +197,9 @@ static int check(const char *file, struct rguard_backup *b, const struct rguard_
                  char *why, size_t cap)
 {
     struct rguard_backup look = {.is_bundle = true};
+    if (strcmp(file, "-") == 0) {
+        return rguard__backup_read_stream(b, stdin, "standard input", sink, why, cap);
+    }
     if (rguard__backup_open(&look, file) == 0) {
         b->is_bundle = rguard__backup_get_record(&look) != RGUARD_EFOREIGN;
         (void)fclose(look.file);
@@ -299,13 +325,11 @@ static enum command command_of(int n, char **words)
     {
         const char *name;
         int least, most; /* The command takes so many files and directories. */
-    } commands[COMMANDS] = {[SAVE] = {"save", 2, 2},
-                            [ARCHIVE] = {"archive", 2, 2},
-                            [CHECK] = {"check", 1, INT_MAX},
-                            [LIST] = {"list", 1, 1},
-                            [RESTORE] = {"restore", 2, INT_MAX},
-                            [EXPORT] = {"export", 2, INT_MAX},
-                            [METRICS] = {"metrics", 1, 1}};
+    } commands[COMMANDS] = {
+        [SAVE] = {"save", 2, INT_MAX},       [ARCHIVE] = {"archive", 2, INT_MAX},
+        [CHECK] = {"check", 1, INT_MAX},     [LIST] = {"list", 1, 1},
+        [RESTORE] = {"restore", 2, INT_MAX}, [EXPORT] = {"export", 2, INT_MAX},
+        [METRICS] = {"metrics", 1, 1}};
     for (enum command c = 0; n > 0 && c < COMMANDS; c++) {
         if (strcmp(words[0], commands[c].name) == 0) {
             return n - 1 >= commands[c].least && n - 1 <= commands[c].most ? c : COMMANDS;
@@ -320,11 +344,11 @@ static int check_options(const struct args *a, enum command command)
     if (command != SAVE && command != RESTORE && a->how.start == RGUARD_FROM_OLDEST) {
         return misused("--oldest", "only with save and restore");
     }
-    if (command != ARCHIVE && a->keep != 0) {
-        return misused("--keep", "only with archive DIR FOLDER");
+    if (command != ARCHIVE && (a->keep != 0 || a->follows)) {
+        return misused(a->follows ? "--follow" : "--keep", "only with archive DIR FOLDER");
     }
-    if (command == METRICS && a->json) {
-        return misused("--json", "not with metrics");
+    if ((command == METRICS || a->follows) && a->json) {
+        return misused("--json", "not with metrics or --follow");
     }
     if (command != SAVE && command != RESTORE && a->how.is_stopped) {
         return misused("--stopped", "only with save and restore");
@@ -348,6 +372,104 @@ static int check_options(const struct args *a, enum command command)
         return misused("--to-index", "only with restore FILE DIR");
     }
     return GO_ON;
+}
+
+/* An existing path is never taken for an address. */
+static bool is_address(const char *word)
+{
+    return strchr(word, ':') != NULL && strchr(word, '/') == NULL && access(word, F_OK) != 0;
+}
+
+/* Takes the addresses among the @n @paths of @command, if it has any. Returns GO_ON or an exit code. */
+static int take_target(struct args *a, enum command command, char **paths, size_t n)
+{
+    struct st_options *t = &a->target;
+    const bool writes = command == SAVE || command == ARCHIVE;
+    /* A connection or a pipe that is closed is to give an error, and no end without a word. */
+    if (writes) {
+        (void)signal(SIGPIPE, SIG_IGN);
+    }
+    if (writes && is_address(paths[0])) {
+        if (a->how.is_stopped) {
+            return misused("--stopped", "only with a directory");
+        }
+        if (strchr(paths[n - 1], '/') == NULL &&
+            st_addresses_add(&(struct st_addresses){.n = 0}, paths[n - 1]) == NULL) {
+            return misused(paths[n - 1], "is an address; the FILE or FOLDER comes last");
+        }
+        t->addresses = paths;
+        t->n_addresses = (unsigned)n - 1;
+        return st_take_target(t);
+    }
+    if (writes && n > 2) {
+        return misused(paths[0], "only one DIR, or only addresses");
+    }
+    const bool has_certificate =
+        t->tls.cert != NULL || t->tls.cert_key != NULL || t->tls.ca != NULL;
+    if (t->tls.key != NULL || has_certificate || t->group != 0) {
+        return misused("--key-file, --cert, --group", "only with an ADDRESS");
+    }
+    return t->timeout_ms == 0 || a->follows
+               ? GO_ON
+               : misused("--timeout", "only with an ADDRESS or --follow");
+}
+
+/* Prepares standard input or output, if one of the @n @paths of @command is "-". Returns GO_ON or an exit code. */
+static int take_pipes(struct args *a, enum command command, const char **paths, size_t n,
+                      const struct rguard_backup_observer *observer)
+{
+    const size_t inputs = command == CHECK || command == LIST       ? n
+                          : command == RESTORE || command == EXPORT ? n - 1
+                                                                    : 0;
+    for (size_t i = 0, pipes = 0; i < n; i++) {
+        const bool is_output = command == SAVE && i == n - 1;
+        if (strcmp(paths[i], "-") != 0) {
+            continue;
+        }
+        if ((i >= inputs && !is_output) || pipes++ > 0) {
+            return misused("-", "only for one FILE that is read, or for that of save");
+        }
+        if (isatty(is_output ? STDOUT_FILENO : STDIN_FILENO)) {
+            return misused("-", "is a terminal");
+        }
+        if (is_output) {
+            paths[i] = "standard output";
+            return (a->how.stream = bk_take_output()) != NULL ? GO_ON
+                                                              : failed("no standard output");
+        }
+        /* A single file is checked in one pass. Any other is read twice. */
+        const int rv = n > 1 ? bk_hold_input(inputs < n ? paths[n - 1] : NULL, observer) : 0;
+        if (rv != 0) {
+            end_progress(observer->user);
+            (void)fprintf(stderr, "rguard-backup: standard input: not kept: %s\n",
+                          rguard_strerror(rv));
+            return CODE_FAILED;
+        }
+        paths[i] = n > 1 ? BK_INPUT : paths[i];
+    }
+    return GO_ON;
+}
+
+/* Returns the origin for the addresses in @a, or else for the directory @dir. */
+static struct rguard_origin origin_of(struct args *a, const char *dir)
+{
+    static struct bk_cluster cluster; /* This is too large for the stack. */
+    a->target.timeout_ms = a->target.timeout_ms != 0 ? a->target.timeout_ms : DEFAULT_TIMEOUT_MS;
+    cluster.options = &a->target;
+    (void)pthread_mutex_init(&cluster.mutex, NULL);
+    return a->target.n_addresses > 0 ? (struct rguard_origin){bk_source_open, &cluster}
+                                     : (struct rguard_origin){rguard__source_follow, (void *)dir};
+}
+
+static int save(struct args *a, const char *dir, const char *file, struct rguard_backup *b,
+                char *why, size_t cap)
+{
+    a->how.observer = b->observer;
+    if (a->target.n_addresses == 0) {
+        return rguard__backup_save(dir, file, a->how, &b->info, why, cap);
+    }
+    const struct rguard_origin origin = origin_of(a, dir);
+    return bk_save(&origin, file, a->how, a->target.timeout_ms, &b->info, why, cap);
 }
 
 /* Runs a @command that reads a series. All its @n @paths are files of that, but for the one that it writes. */
@@ -409,11 +531,14 @@ static int read_archive(struct args *a, enum command command, const char *top,
 }
 
 /* Adds to an archive. The observer has shown each failure. Returns the exit code. */
-static int add_to_archive(const struct args *a, const char *dir, const char *top,
-                          struct rguard_backup *b)
+static int add_to_archive(struct args *a, const char *dir, const char *top, struct rguard_backup *b)
 {
     const struct rguard_archive_options how = {a->keep, a->to.cluster, b->observer};
-    const int rv = rguard__archive_add(dir, top, how, &b->info);
+    const struct rguard_origin origin = origin_of(a, dir);
+    const int rv =
+        a->follows || a->target.n_addresses > 0
+            ? rguard__archive_fetch(&origin, top, how, a->follows, a->target.timeout_ms, &b->info)
+            : rguard__archive_add(dir, top, how, &b->info);
     end_progress(b->observer->user);
     if (rv == 0) {
         show(b, a->json, false, NULL);
@@ -422,15 +547,20 @@ static int add_to_archive(const struct args *a, const char *dir, const char *top
 }
 
 /* Runs @command on its @n @paths. Returns the exit code. */
-static int run(struct args *a, enum command command, const char *const *paths, size_t n)
+static int run(struct args *a, enum command command, const char **paths, size_t n)
 {
     struct progress progress = {.terminal = isatty(STDERR_FILENO), .next_ms = now_ms() + 1000};
     const struct rguard_backup_observer observer = {&progress, show_progress, show_note};
     struct rguard_backup b = {.observer = &observer, .verb = "checked", .info.size = sizeof b.info};
     char why[3 * PATH_MAX];
-    int rv;
+    int rv = take_pipes(a, command, paths, n, &observer);
+    if (rv != GO_ON) {
+        return rv;
+    }
     if (command == ARCHIVE) {
-        return add_to_archive(a, paths[0], paths[1], &b);
+        /* A service's log is to have only what needs attention. */
+        progress.next_ms = a->follows && !progress.terminal ? UINT64_MAX : progress.next_ms;
+        return add_to_archive(a, paths[0], paths[n - 1], &b);
     }
     if (command == METRICS || (n == 1 && rguard__is_archive(paths[0]))) {
         return read_archive(a, command, paths[0], &b);
@@ -441,9 +571,7 @@ static int run(struct args *a, enum command command, const char *const *paths, s
         return check(paths[0], &b, &sink, why, sizeof why) == 0 ? CODE_DONE : failed(why);
     }
     if (command == SAVE) {
-        struct rguard_saving_options how = a->how;
-        how.observer = &observer;
-        rv = rguard__backup_save(paths[0], paths[1], how, &b.info, why, sizeof why);
+        rv = save(a, paths[0], paths[n - 1], &b, why, sizeof why);
     } else if (command == CHECK && n == 1) {
         rv = check(paths[0], &b, NULL, why, sizeof why);
     } else {
@@ -480,6 +608,33 @@ static uint64_t number(const char *text, int base)
     return isxdigit((unsigned char)text[0]) && *end == '\0' && errno == 0 ? n : 0;
 }
 
+/* Handles the options for a cluster, as take_option() does. */
+static int take_target_option(struct st_options *t, int c, const char *word)
+{
+    switch (c) {
+        case 'K':
+            t->tls.key = optarg;
+            return GO_ON;
+        case 'C':
+            t->tls.cert = optarg;
+            return GO_ON;
+        case 'P':
+            t->tls.cert_key = optarg;
+            return GO_ON;
+        case 'A':
+            t->tls.ca = optarg;
+            return GO_ON;
+        case 'g':
+            t->group = number(optarg, 10);
+            return t->group != 0 ? GO_ON : misused("--group", "not a number from 1 on");
+        case 'T':
+            t->timeout_ms = number(optarg, 10) <= 86400 ? 1000 * number(optarg, 10) : 0;
+            return t->timeout_ms != 0 ? GO_ON : misused("--timeout", "not 1 to 86400 seconds");
+        default:
+            return misused(word, c == ':' ? "needs a value" : "no such option");
+    }
+}
+
 /* Handles the result @c of getopt_long() for the argument @word. Returns GO_ON or an exit code. */
 static int take_option(struct args *a, int c, const char *word)
 {
@@ -505,6 +660,9 @@ static int take_option(struct args *a, int c, const char *word)
         case 's':
             a->how.is_stopped = true;
             return GO_ON;
+        case 'f':
+            a->follows = true;
+            return GO_ON;
         case 'j':
             a->json = true;
             return GO_ON;
@@ -515,7 +673,7 @@ static int take_option(struct args *a, int c, const char *word)
             (void)printf("rguard-backup %s\n", rguard_version());
             return CODE_DONE;
         default:
-            return misused(word, c == ':' ? "needs a value" : "no such option");
+            return take_target_option(&a->target, c, word);
     }
 }
 
@@ -533,18 +691,18 @@ static void adjust_limits(void)
 
 int main(int argc, char **argv)
 {
-    static const struct option longs[] = {{"id", required_argument, NULL, 'i'},
-                                          {"peers", required_argument, NULL, 'p'},
-                                          {"cluster", required_argument, NULL, 'c'},
-                                          {"to-index", required_argument, NULL, 't'},
-                                          {"oldest", no_argument, NULL, 'o'},
-                                          {"stopped", no_argument, NULL, 's'},
-                                          {"json", no_argument, NULL, 'j'},
-                                          {"help", no_argument, NULL, 'h'},
-                                          {"version", no_argument, NULL, 'v'},
-                                          {"keep", required_argument, NULL, 'k'},
-                                          {NULL, 0, NULL, 0}};
-    struct args a = {.to = {.size = sizeof a.to, .peers = a.peers}};
+    static const struct option longs[] = {
+        {"id", required_argument, NULL, 'i'},      {"peers", required_argument, NULL, 'p'},
+        {"cluster", required_argument, NULL, 'c'}, {"to-index", required_argument, NULL, 't'},
+        {"oldest", no_argument, NULL, 'o'},        {"stopped", no_argument, NULL, 's'},
+        {"json", no_argument, NULL, 'j'},          {"help", no_argument, NULL, 'h'},
+        {"version", no_argument, NULL, 'v'},       {"keep", required_argument, NULL, 'k'},
+        {"follow", no_argument, NULL, 'f'},        {"key-file", required_argument, NULL, 'K'},
+        {"cert", required_argument, NULL, 'C'},    {"cert-key", required_argument, NULL, 'P'},
+        {"ca", required_argument, NULL, 'A'},      {"group", required_argument, NULL, 'g'},
+        {"timeout", required_argument, NULL, 'T'}, {NULL, 0, NULL, 0}};
+    struct args a = {.to = {.size = sizeof a.to, .peers = a.peers},
+                     .target = {.name = "rguard-backup", .prefix = "rguard-"}};
     int code = GO_ON;
 #ifdef RGUARD_TESTING
     /* Outside tests, failpoints in the environment are meant for the node and not for this tool. */
@@ -559,9 +717,11 @@ int main(int argc, char **argv)
     }
     const enum command command = command_of(argc - optind, argv + optind);
     code = code == GO_ON ? check_options(&a, command) : code;
+    char **paths = argv + optind + 1;
+    const size_t n = (size_t)(argc - optind - 1);
+    code = code == GO_ON ? take_target(&a, command, paths, n) : code;
     if (code == GO_ON) {
-        code =
-            run(&a, command, (const char *const *)argv + optind + 1, (size_t)(argc - optind - 1));
+        code = run(&a, command, (const char **)paths, n);
     }
     return fflush(stdout) == 0 && !ferror(stdout) ? code : failed("standard output: not written");
 }

@@ -4,7 +4,8 @@
 # Each file rguard-NAME.c in this folder is a command of its own.
 SMALL_TOOLS := $(basename $(notdir $(wildcard raftlog/tool/rguard-*.c)))
 $(foreach name,$(SMALL_TOOLS),$(call program,$(name),raftlog/tool/$(name).c guard/tool/json.c,-ljson-c))
-$(addprefix $(B)/bin/rguard-,status member reject): $(call objects,raftlog/tool/status/*.c)
+$(addprefix $(B)/bin/rguard-,status member reject backup): $(call objects,raftlog/tool/status/*.c)
+$(B)/bin/rguard-backup: $(call objects,raftlog/tool/backup/*.c)
 
 KV_SRC   := $(MAIN_PARTS) $(wildcard raftlog/tool/kv/*.c raftlog/tool/kv/*/*.c raftlog/resp/resp.c raftlog/tool/status/*.c guard/tool/json.c)
 $(call program,rguard-kv,$(KV_SRC),-ljson-c -lmicrohttpd -llmdb)

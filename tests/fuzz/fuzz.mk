@@ -17,7 +17,7 @@ $(B)/obj/tests/fuzz/%.o: CPPFLAGS += $(addprefix -I,$(LAYERS)) -Itests/sim
 # Besides the library, the targets use the simulated disk and the parsers of rguard-kv and rguard-wal.
 FUZZ_OBJ := $(call objects,$(SIM_DISK) tests/sim/dump.c guard/tool/json.c raftlog/resp/resp.c $(addprefix raftlog/main/,flags.c address.c log_lines.c) \
     $(addprefix raftlog/tool/kv/,arena/*.c data/*.c support/*.c tool/connection.c) \
-    $(addprefix raftlog/tool/wal/,input.c raft_uv_format.c) \
+    raftlog/tool/backup/replies.c $(addprefix raftlog/tool/wal/,input.c raft_uv_format.c) \
     $(addprefix raftlog/tool/status/,reply.c change.c diagnose.c remedies.c print.c target.c))
 
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/%.o $(FUZZ_OBJ) $(B)/libraftguard.a

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The folder of an archive, with its checksums turned off. Each file is "FILE", its name, a newline, and its content. */
 #include "fuzz.h"
-#include "raftlog/storage/archive.h"
+#include "raftlog/storage/archive_grow.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -73,6 +73,7 @@ static void use(struct rguard_archive *a)
         (void)read_to(a->path, first);
     }
     /* No clean-up costs an intact archive its end. */
+    (void)rguard__archive_complete_open(a);
     (void)rguard__archive_prune(a, 2);
     RGUARD_ASSERT(end == 0 || read_to(a->path, 0) == end);
 }

@@ -26,10 +26,10 @@ static void replay(void **state)
 int main(void)
 {
     static char *const targets[] = {
-        "backup",      "contacts", "failpoint", "frame",       "groups", "handshake", "kv_text",
-        "resp",        "rpc",      "settings",  "wal_dir",     "elf",    "clients",   "forward",
-        "kv_commands", "import",   "transfer",  "mitigations", "status", "test_node", "warning",
-        "receive",     "links",    "history",   "archive"};
+        "backup",      "contacts", "failpoint", "frame",       "groups",     "handshake", "kv_text",
+        "resp",        "rpc",      "settings",  "wal_dir",     "elf",        "clients",   "forward",
+        "kv_commands", "import",   "transfer",  "mitigations", "status",     "test_node", "warning",
+        "receive",     "links",    "history",   "archive",     "backup_wire"};
     for (size_t i = 0; i < sizeof targets / sizeof *targets; i++) {
         ADD_TEST(targets[i], replay, NULL, NULL, targets[i]);
     }

@@ -25,7 +25,7 @@ ORDER = {
     "raftlog": ". trouble node libraft watchdog|net apply|storage|protocol|history multiraft replay replica|uv_storage "
                "main|resp test_node|tool|bindings",
     "raftlog/bindings": "cpp|rust",
-    "raftlog/tool": "status|wal .|kv converge",
+    "raftlog/tool": "status|wal backup .|kv converge",
     "raftlog/tool/converge": ".|baseline",
     "raftlog/tool/kv": "data|support arena|lmdb|tool backend server .",
     "examples": ".|*",

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests archive.h on a real directory, whose log and snapshots a model writes. */
 #include "raftlog/storage/archive.h"
+#include "raftlog/storage/backup_source.h"
 #include "sh.h"
 #include "unit.h"
 #include "wal/disk/disk.h"
@@ -47,6 +48,7 @@ static struct
 
 static char folder[256], said[1 << 14];
 static unsigned seed;
+static bool fetches; /* True if a run takes only committed entries, as one from a cluster does. */
 
 static unsigned draw(uint64_t below)
 {
@@ -255,7 +257,9 @@ static int run_as(uint64_t keep, uint64_t cluster)
     const struct rguard_archive_options how = {keep, cluster, &observer};
     struct rguard_backup_info info;
     said[0] = '\0';
-    return rguard__archive_add("node", "archive", how, &info);
+    const struct rguard_origin origin = {rguard__source_follow, "node"};
+    return fetches ? rguard__archive_fetch(&origin, "archive", how, false, 0, &info)
+                   : rguard__archive_add("node", "archive", how, &info);
 }
 
 static void has_said(const char *words)
@@ -445,7 +449,7 @@ static void check_archive(bool has_succeeded)
     }
     assert_int_equal(rv | rguard__archive_check(&a), 0);
     const struct entry *end = restores("archive"), *before = past.end != NULL ? past.end : entries;
-    assert_true(!has_succeeded || end == node.last);
+    assert_true(!has_succeeded || (fetches ? end->index >= node.committed : end == node.last));
     assert_true(end->term > before->term ||
                 (end->term == before->term && end->index >= before->index));
     past.end = end;
@@ -516,6 +520,8 @@ static void run_seed(unsigned number)
         for (unsigned n = draw(4) + (draw(8) == 0 ? 6 : 0); n > 0; n--) {
             change_node();
         }
+        /* The directory's own runs can leave an unconfirmed snapshot, which a later one that fetches has to replace. */
+        fetches = number % 2 == 0 && draw(4) != 0;
         if (draw(2) == 0) {
             check_archive(run_with_fault());
             continue;
@@ -525,10 +531,12 @@ static void run_seed(unsigned number)
         met.unconfirmed += !has_succeeded;
         if (!has_succeeded) {
             assert_int_not_equal(node.withheld, 0);
-            has_said("no peer has confirmed");
+            has_said(strstr(said, "no confirmed") != NULL && fetches ? "snapshot with which"
+                                                                     : "no peer has confirmed");
         }
         check_archive(has_succeeded);
     }
+    fetches = false;
     sh_exited(sh_run("ls archive/*.backup && cd " FOLDER
                      " && ls log-1-2 snapshot-notes linked-list tail.old"),
               0);
@@ -538,7 +546,7 @@ static void run_seed(unsigned number)
 TEST_WITH(test_it_restores_to_the_models_state_after_any_run, setup, teardown)
 {
     const char *more = getenv("RGUARD_TEST_SEEDS");
-    const unsigned long seeds = more != NULL ? strtoul(more, NULL, 10) : 4;
+    const unsigned long seeds = more != NULL ? strtoul(more, NULL, 10) : 6;
     for (unsigned number = 1; number <= seeds; number++) {
         run_seed(number);
     }

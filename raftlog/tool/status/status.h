@@ -25,6 +25,8 @@
 
 #include <stdio.h>
 
+struct rguard_tls;
+
 /* At most this many addresses are asked. */
 #define ST_MAX_NODES (4u * RGUARD_MAX_MEMBERS)
 /* Of the troubles and notes in one reply, this many are kept. */
@@ -197,6 +199,9 @@ struct st_survey
  * nodes of that are asked again, since the given ones may have left meanwhile. If all are down,
  * they get ST_RESTART_MS to come back. */
 bool st_ask_all(const struct st_options *o, uint64_t ms, struct st_survey *out);
+/* Returns the id of a node that the tool's own certificate names, or 0 with a cluster key. A node
+ * admits only a caller that gives such an id. */
+uint64_t st_own_id(const struct rguard_tls *tls);
 /* Works as st_ask_all(), but asks the stand-ins of the nodes that are silent in @out. */
 bool st_ask_stand_ins(const struct st_options *o, struct st_survey *out);
 /* Works as st_ask_all(), but sends @request to @address alone. */
