@@ -23,7 +23,7 @@ INSTALLED := rguard-kv rguard-status rguard-member rguard-reject rguard-wal rgua
 # rguard-converge and rguard-chaos need nodes with failpoints, and find them in libexec.
 LIBEXEC := rguard-converge rguard-kv example-node example-sqlite example-sqlite-libraft
 COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
-SYSTEMD  := raftguard@.service rguard-kv@.service rguard-backup@.service rguard-backup@.timer
+SYSTEMD  := raftguard@.service rguard-kv@.service rguard-backup@.service rguard-backup@.timer rguard-archive@.service
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     $(addsuffix /README.md,guard/heap raftlog/libraft raftlog/replica raftlog/tool/converge raftlog/tool/kv raftlog/main tests/sim tests/bench tests/bench/*) \
@@ -78,7 +78,7 @@ install: installable
 	install -D -t '$(TO)/share/raftguard' deploy/backup.sh
 	install -D -m 644 deploy/sysusers.conf '$(TO)/lib/sysusers.d/raftguard.conf'
 	install -D -m 644 -t '$(TO)/share/raftguard' $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt \
-	    Containerfile statefulset.yml kustomization.yaml program.conf)
+	    Containerfile archive.yml statefulset.yml kustomization.yaml program.conf)
 	chmod 755 '$(TO)/share/raftguard/recovery.bt'
 	for f in $(DOCUMENTS); do install -D -m 644 $$f '$(TO)/share/doc/raftguard/'$$f || exit; done
 	sed -i 's|"\.\./\.\./|"$(PREFIX)/share/doc/raftguard/|' '$(TO)/share/doc/raftguard/examples/rust/Cargo.toml'

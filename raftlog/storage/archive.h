@@ -19,7 +19,7 @@
  * Invariant: only the tail is ever replaced, and only by a log that is at least as up to date. Only an open piece
  * changes.
  *
- * Tests: tests/unit/test_archive.c, and tests/integration/test_archive.py. */
+ * Tests: tests/unit/test_archive.c, and tests/integration/test_archive.py and test_backup_network.py. */
 #ifndef RGUARD_RAFTLOG_ARCHIVE_H
 #define RGUARD_RAFTLOG_ARCHIVE_H
 

@@ -80,7 +80,7 @@ struct follower
     uint64_t tail_date;
 
     bool wants_keeper, is_claimed;
-    bool has_gap; /* True from a gap until the archive is current again. */
+    unsigned gaps; /* There have been so many since the archive was last current. */
     unsigned late_rounds;
     bool has_complained; /* True if the user was last told that the source fails. */
     struct rguard_wal_record entries[ROUND_ENTRIES];
@@ -233,15 +233,17 @@ static struct rguard_log_end entry_at(const struct rguard_archive *a, uint64_t i
     return e;
 }
 
-/* Sets f->at for the source's oldest snapshot, which leaves the smallest gap, unless the archive's log is older. */
-static int begin_at_offer(struct follower *f)
+/* Sets f->at for one of the source's snapshots, unless the archive's log is older. The oldest leaves the smallest gap,
+ * and the newest the most time to fetch the log after it. */
+static int begin_at_offer(struct follower *f, bool takes_newest)
 {
     struct rguard_archive_run *r = &f->run;
     const struct rguard_log_end end = r->archive.committed;
     if (rguard__source_offers(&r->from, &r->offers) != 0) {
         return source_has_failed(f);
     }
-    for (const struct rguard_offer *o = r->offers.each; o < r->offers.each + r->offers.n; o++) {
+    for (size_t i = 0; i < r->offers.n; i++) {
+        const struct rguard_offer *o = &r->offers.each[takes_newest ? r->offers.n - 1 - i : i];
         if (o->is_confirmed && rguard__rejected_in(&f->rejections, o->index) == 0) {
             const bool is_older = end.index >= r->from.base && end.index < o->index;
             f->at = is_older ? end : (struct rguard_log_end){o->term, o->index};
@@ -263,7 +265,8 @@ static int enter(struct follower *f)
     const int rv = rguard__run_open_archive(r);
     if (strcmp(before, a->path) != 0) {
         f->rejections.n = f->at.index = f->date = 0;
-        f->has_gap = f->is_claimed = false;
+        f->gaps = 0;
+        f->is_claimed = false;
     }
     if (rv != 0) {
         return r->from.error != 0 ? AGAIN : rv;
@@ -292,8 +295,10 @@ static int begin(struct follower *f)
         return rv;
     }
     const uint64_t fetched = MAX(f->at.index, a->committed.index);
-    const bool is_gap = fetched != 0 && fetched < r->from.base;
-    if (is_gap && f->has_gap) {
+    const unsigned gaps = f->gaps + (fetched != 0 && fetched < r->from.base);
+    /* A run that ends has to expect one gap. Any other shows that the log moves fast. */
+    const unsigned expected = f->follows ? 0 : 1;
+    if (gaps >= expected + 2) {
         return FAIL(
             f, RGUARD_EREFUSED,
             "%s: the nodes have twice in a row compacted entries before those were fetched. "
@@ -304,12 +309,12 @@ static int begin(struct follower *f)
     const struct rguard_archive_file *base = rguard__run_last_snapshot(r);
     if (base != NULL) {
         f->at = entry_at(a, rguard__archive_reach(a, base->last));
-    } else if ((rv = begin_at_offer(f)) != 0) {
+    } else if ((rv = begin_at_offer(f, gaps > expected)) != 0) {
         return rv;
     }
     f->cluster = r->from.member.cluster;
     f->has_begun = true;
-    f->has_gap |= is_gap;
+    f->gaps = gaps;
     f->has_base = base != NULL;
     f->earlier_end = a->committed.index;
     f->is_held = true;
@@ -370,6 +375,12 @@ static int before_rejection(struct follower *f, const struct rguard_wal_record *
                 rguard__rejected_by(e));
 }
 
+/* Returns the date that the archive has with all committed entries. A directory may not know one yet. */
+static uint64_t new_date(const struct follower *f)
+{
+    return f->run.from.contact.at != 0 ? f->run.from.contact.at : f->date;
+}
+
 static int add_round(struct follower *f, size_t n, uint64_t by_ms)
 {
     const struct rguard_source *s = &f->run.from;
@@ -379,7 +390,7 @@ static int add_round(struct follower *f, size_t n, uint64_t by_ms)
         .last = last->index,
         .since_ms = f->since_ms,
         .by_ms = by_ms,
-        .taken_at = last->index == s->committed ? s->contact.at : f->date};
+        .taken_at = last->index == s->committed ? new_date(f) : f->date};
     int rv = rguard__rejected_by(last) != 0 ? before_rejection(f, last) : 0;
     rv = rv != 0 ? rv
                  : rguard__growing_add(&f->piece, &f->run.writer, &round, f->at.term, f->entries);
@@ -450,7 +461,11 @@ static int tend(struct follower *f)
 /* The tail has no entries here. It carries the date, which has to advance without writes too, and the mitigations. */
 static int write_tail(struct follower *f)
 {
-    if (f->date == f->tail_date || !rguard__log_reaches(f->at, f->tail_end) || f->at.index == 0) {
+    if (f->date == f->tail_date || f->run.from.contact.at == 0) {
+        return 0;
+    }
+    /* The earlier tail may have acknowledged entries that are not known to be committed yet. */
+    if (f->at.index == 0 || !rguard__log_reaches(f->at, f->tail_end)) {
         return 0;
     }
     f->run.writer.taken_at = f->tail_date = f->date;
@@ -503,7 +518,7 @@ static int catch_up(struct follower *f)
     }
     if (rv == 0) {
         f->since_ms = s->complete_ms;
-        f->date = s->contact.at;
+        f->date = new_date(f);
     }
     return rv;
 }
@@ -550,7 +565,7 @@ static int use_source(struct follower *f)
             return rv;
         }
         if (!f->is_held) {
-            f->has_gap = false;
+            f->gaps = 0;
             watch_contact(f);
             rv = write_tail(f);
             rv = rv != 0 ? rv : claim(f);

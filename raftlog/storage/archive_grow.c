@@ -78,6 +78,9 @@ static int put_round(struct rguard_growing *g, const struct rguard_round *round,
     if (rv == 0) {
         rv = RGUARD_FP_NEGERR("raftlog/backup.round", "before a round of an archive is synced");
     }
+    if (rv == 0 && fflush(g->stream) != 0) {
+        return -errno;
+    }
     return rv != 0 || g->is_hidden ? rv : sync_stream(g->stream);
 }
 

@@ -19,6 +19,8 @@
 #include "guard/support/testing.h"
 #include "wal/log/array.h"
 
+#include <raftguard/failpoint.h>
+
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -85,7 +87,9 @@ int rguard__archive_set_aside(struct rguard_archive *a)
 static bool is_of_same_run(const struct rguard_archive_file *f,
                            const struct rguard_archive_file *next)
 {
-    if (f->is_followed && next->is_followed) {
+    if (f->is_followed && next->is_followed &&
+        !RGUARD_FP_IF("raftlog/backup.period",
+                      "a period of an archive has ended between two pieces")) {
         return f->info.taken_at / RGUARD_ARCHIVE_PERIOD ==
                next->info.taken_at / RGUARD_ARCHIVE_PERIOD;
     }

@@ -8,11 +8,15 @@ import random
 import re
 import signal
 import subprocess
+import time
 from pathlib import Path
+from unittest import mock
 
 from account import AccountTest
-from cluster import BIN, ClusterTest, KvCluster, MainNode, Node, RaftCluster, in_threads, member_list, run, until
+from cluster import BIN, TREE, ClusterTest, KvCluster, MainNode, Node, RaftCluster, in_threads, member_list, run, until
 from test_links import ALONE, LinksTest, Tables
+
+SHORT_PERIODS = "raftlog/backup.period=return"
 
 
 class Follower(Node):
@@ -171,6 +175,28 @@ class Following(Tally):
         self.shell(f"cp -a archive copy; rguard-backup archive {node.dir} archive; cp -a archive/. copy")
         self.assertEqual((follower.files("*-open"), self.restored("archive"), self.restored("copy")), ([], "18", "18"))
 
+    def test_a_full_disk_ends_it_and_costs_nothing(self):
+        node = self.alone()
+        follower = Follower(self, node.address).start()
+        follower.gets("command \\x05")
+        self.shell(f"prlimit --pid {follower.process.pid} --fsize={follower.files('log-*')[0].stat().st_size + 70}")
+        self.assertEqual(node.send("2"), "7")
+        self.assertEqual((follower.process.wait(30), self.restored("archive")), (1, "5"))
+        follower.start().gets("command \\x02")
+
+    def test_the_shipped_commands_follow(self):
+        self.expect(0, "^", "example-tally keygen key")
+        node = self.alone("--key-file key")
+        unit = re.search(r"ExecStart=/usr/local/bin/(.*)", (TREE / "deploy/rguard-archive@.service").read_text())[1]
+        unit = unit.replace("${KEEP}", "12").replace("${SOURCE}", str(node.dir)).replace("%S/raftguard-backups/%i", "a")
+        pod = " ".join(re.findall(r"- (\S+)\n", (TREE / "deploy/archive.yml").read_text().partition("args:")[2]))
+        pod = re.sub(r"rguard-kv-\S+", node.address, pod).replace("/secret/cluster.", "").replace("/backups/archive", "b")
+        for line, folder in (unit, "a"), (f"rguard-backup {pod}", "b"):
+            follower = Follower(self, None, folder)
+            follower.spawn(f"{BIN}/{line}".split())
+            self.addCleanup(follower.kill)
+            follower.gets("command \\x05")
+
     def test_another_cluster_at_the_address_ends_it_and_costs_nothing(self):
         node = self.alone()
         follower = Follower(self, node.address).start()
@@ -186,55 +212,59 @@ class Following(Tally):
         self.assertEqual((self.restored(first), self.restored("archive")), ("5", "1"))
 
 
-class SlowSnapshots(ClusterTest):
-    FILE = "raftlog/backup.file"
+class SlowSnapshots(LinksTest):
+    def begin(self, failpoints=""):
+        self.node = self.filled()
+        with mock.patch.dict(os.environ, RGUARD_FAILPOINTS_SOCK="fp.sock"):
+            self.node.start(ALONE, failpoints)
+        return Follower(self, self.node.peers).start()
 
-    def begin(self):
-        """Returns a follower whose first snapshot is held up in the node."""
-        self.cluster = RaftCluster(self, "--snapshot-threshold 100", size=1).found()
-        self.node = self.cluster.leader()
-        self.pass_by()
-        self.arm(self.node, self.FILE, "pause")
-        follower = Follower(self, self.node.address).start()
-        self.await_pause(self.node, self.FILE)
-        return follower
+    def reads(self, verb, words):
+        """Controls the failpoint at which the node reads a snapshot for the tool."""
+        self.tool(f"rguard-fp -s {self.node.home.name}/fp.sock {verb} raftlog/backup.file {words}")
 
-    def fill(self):
-        self.cluster.ask(*50 * [["SET", "filler", 50000 * "x"]])
-
-    def pass_by(self, step=lambda: None):
+    def pass_by(self):
         """Writes until the node has compacted all present entries."""
-        segments = self.node.files("*.wal")
-        until(lambda: self.fill() or step() or not any(map(Path.exists, segments)), "a compaction")
+        self.renew(self.node)
+        self.renew(self.node)
 
     def test_the_log_is_fetched_meanwhile(self):
-        def is_fetched():
-            """The end of a hidden piece may wait in its buffer."""
-            self.cluster.write(1, size=9000)
-            key = self.cluster.acknowledged[[*self.cluster.acknowledged][-1]][:9].encode()
-            until(lambda: any(key in file.read_bytes() for file in follower.files("log-*")), "the entries")
-        follower = self.begin()
-        self.pass_by(is_fetched)
+        def fetched():
+            return sum(file.stat().st_size for file in follower.files("log-*"))
+        follower = self.begin("raftlog/backup.file=pause")
+        self.reads("wait", "--paused 1 --timeout 30s")
+        first = self.node.snapshots()[-1]
+        while self.node.snapshots()[0] < first + 8:
+            before = until(fetched)
+            self.write([self.node], 2)
+            until(lambda: fetched() > before, "a round")
         self.assertEqual([file for file in follower.files("*") if ".part-" not in file.name], [])
-        self.arm(self.node, self.FILE, "off")
-        until(lambda: run("rguard-backup check archive")[0] == 0, "an archive")
-        self.assertNotIn("gap", follower.log.read_text())
-
-    def test_two_gaps_in_a_row_are_a_failure(self):
-        follower = self.begin()
-        self.arm(self.node, self.FILE, "off")
+        self.reads("set", "off")
         until(follower.date)
-        self.arm(self.node, self.FILE, "pause")
+        listed = [int(line.split()[0]) for line in follower.listed().splitlines()]
+        self.assertTrue(listed[0] <= first + 1 and listed[-1] >= first + 8)
+        self.assertNotIn("compacted", follower.log.read_text())
+
+    def test_one_gap_is_told_and_two_in_a_row_are_a_failure(self):
+        follower = self.begin()
+        date = until(follower.date)
+        for _ in range(2):
+            with follower.frozen():
+                self.pass_by()
+                ended = int(time.time())
+            date = until(lambda: (now := follower.date()) > max(date, ended) and now, "a current archive")
+        self.assertEqual(follower.log.read_text().count("there is a gap"), 2)
+        self.reads("set", "pause")
         with follower.frozen():
             self.pass_by()
-        self.await_pause(self.node, self.FILE)
+        self.reads("wait", "--paused 1 --timeout 30s")
+        until(lambda: self.write([self.node], 1) or follower.files("log-*.part-*"), "a hidden piece")
         with follower.frozen():
             self.pass_by()
-            self.arm(self.node, self.FILE, "off")
+            self.reads("set", "off")
         self.assertEqual(follower.process.wait(30), 1)
         self.assertIn("twice in a row", follower.log.read_text())
-        self.expect(0, "^", "rguard-backup check archive")
-        self.expect(0, "there is a gap", f"rguard-backup archive {self.node.address} archive")
+        self.tool("rguard-backup check archive")
 
 
 class Linked(LinksTest):
@@ -272,7 +302,7 @@ class Linked(LinksTest):
 
 class Blocked(AccountTest):
     def test_the_engines_have_no_part(self):
-        nodes = self.found("--on-repeat stop", READER="command")
+        nodes = self.found("--on-repeat tolerate", READER="command")
         self.deposits(nodes[0], 2)
         self.spoil(nodes[0])
         with contextlib.suppress(OSError):
@@ -364,16 +394,19 @@ class InMemory(AccountTest):
         self.random.shuffle(steps)
         for step in steps:
             with in_threads([self.write], 0.002):
-                self.follower.start("--keep 2", "raftlog/backup.piece=25%return")
+                self.follower.start("--keep 2", f"raftlog/backup.piece=50%return;{SHORT_PERIODS}")
                 self.catch_up()
                 step()
                 self.catch_up()
                 self.follower.kill()
                 site = self.random.choice(["raftlog/backup.name", "raftlog/backup.round"])
-                self.follower.start("--keep 2", f"raftlog/backup.piece=return;{site}={self.random.randrange(1, 6)}*off->kill")
+                kill = f"{site}={self.random.randrange(1, 6)}*off->kill"
+                self.follower.start("--keep 2", f"raftlog/backup.piece=return;{SHORT_PERIODS};{kill}")
                 self.assertEqual(self.follower.process.wait(30), -signal.SIGKILL, self.follower.log.read_text())
             self.check()
-        self.follower.start()
+        # RocksDB's snapshots are larger than all this log.
+        self.follower.start("--keep 2", f"raftlog/backup.piece=return;{SHORT_PERIODS}")
+        until(lambda: self.store != "memory" or self.write() or not self.follower.files(f"log-{0:020}-*"), "a deletion")
         count = len(self.balances)
         until(lambda: self.write() or len(self.balances) > count, "a write")
         self.follower.gets(f" n{max(self.balances)} ")

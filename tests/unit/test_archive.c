@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests archive.h on a real directory, whose log and snapshots a model writes. */
-#include "raftlog/storage/archive.h"
-#include "raftlog/storage/backup_source.h"
+#include "raftlog/storage/archive_grow.h"
 #include "sh.h"
 #include "unit.h"
 #include "wal/disk/disk.h"
@@ -22,6 +21,7 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/syscall.h>
+#include <time.h>
 #include <unistd.h>
 
 #define MOST_ENTRIES 2048
@@ -554,6 +554,35 @@ TEST_WITH(test_it_restores_to_the_models_state_after_any_run, setup, teardown)
     assert_true(met.spoilt_snapshots > 0 && met.unconfirmed > 0);
 }
 
+/* The log is read once, through truncations, new segments and reused ones, and no entry counts before it is committed. */
+TEST_WITH(test_a_followed_directory_gives_the_committed_entries, setup, teardown)
+{
+    struct rguard_source from;
+    uint64_t at = 2;
+    seed = 1;
+    assert_int_equal(rguard__source_follow("node", &from), 0);
+    while (node.n_entries < 600) {
+        change_node();
+        assert_int_equal(from.ops->advance(&from, at), 0);
+        assert_int_equal(from.committed, node.committed);
+        assert_int_equal(from.last, node.last->index);
+        for (; at < from.committed; at++) {
+            const struct entry *model = entry_at(node.last, at + 1);
+            struct rguard_wal_record e;
+            assert_int_equal(rguard__source_read(&from, at + 1, &e), 0);
+            const uint8_t *data = e.data;
+            assert_int_equal(e.term, model->term);
+            assert_int_equal(
+                e.type == RAFT_COMMAND ? rguard__get64(data + RGUARD_ENVELOPE_BYTES) : 0,
+                model->value);
+            free((void *)data);
+        }
+    }
+    found(CLUSTER);
+    assert_int_equal(from.ops->advance(&from, at), -ESTALE);
+    rguard__source_close(&from);
+}
+
 /* ---- single situations ----------------------------------------------------------------------- */
 
 /* Makes @n runs, before each of which the log outgrows a snapshot. */
@@ -690,6 +719,46 @@ TEST_WITH(test_a_rejection_that_spoils_all_snapshots_comes_after_a_new_one, setu
     }
     assert_int_equal(rv, 0);
     assert_ptr_equal(restores("archive"), node.last);
+}
+
+/* Adds one piece and one snapshot, as a run that follows does at the time @date. */
+static void follow_at(uint64_t date)
+{
+    struct rguard_archive a = {.path = FOLDER};
+    struct rguard_source from;
+    struct rguard_growing piece = {.stream = NULL};
+    const struct rguard_archive_writer w = {
+        .archive = &a, .from = &from, .taken_at = date, .follows = true};
+    struct rguard_wal_record e;
+    writes(1);
+    snapshot();
+    const struct rguard_round round = {node.last->index - 1, node.last->index, 0, date * 1000,
+                                       date};
+    const struct rguard_offer offer = {node.last->index, node.term, true};
+    assert_int_equal(rguard__source_open(&from, "node", NULL, 0), 0);
+    assert_int_equal(rguard__source_read(&from, round.last, &e), 0);
+    assert_int_equal(rguard__growing_add(&piece, &w, &round, node.term, &e), 0);
+    assert_int_equal(rguard__growing_complete(&piece, &a), 0);
+    assert_int_equal(rguard__archive_write_snapshot(&w, &offer), 0);
+    assert_int_equal(rguard__archive_prune(&a, 2), 0);
+    free((void *)e.data);
+    rguard__source_close(&from);
+    rguard__archive_close(&a);
+}
+
+TEST_WITH(test_what_was_followed_is_kept_by_the_clock, setup, teardown)
+{
+    const unsigned in_period = 4;
+    struct rguard_backup_info info;
+    runs(0);
+    const uint64_t began =
+        ((uint64_t)time(NULL) / RGUARD_ARCHIVE_PERIOD + 1) * RGUARD_ARCHIVE_PERIOD;
+    for (unsigned i = 0; i < 5 * in_period; i++) {
+        follow_at(began + i * RGUARD_ARCHIVE_PERIOD / in_period);
+        assert_int_equal(restore("archive", node.last->index - MIN(i, 2 * in_period) - 1, &info),
+                         0);
+    }
+    assert_int_equal(sh_count_names(FOLDER, "log-"), 3 * in_period);
 }
 
 TEST_WITH(test_a_piece_is_no_backup, setup, teardown)
