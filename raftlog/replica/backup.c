@@ -394,18 +394,15 @@ static void begin(struct rguard_backup_call *call)
     } else if (call->ask.wish == RGUARD_BACKUP_SNAPSHOTS) {
         begin_work(call, 0, list_snapshots, snapshots_listed);
     } else if (rguard__leads(rep->raft)) {
-        rguard__loop_step_begin(rep);
         call->read = rguard__read_index_request(&rep->peers);
         call->step = CONFIRMING;
-        rguard__loop_step_end(rep);
     } else {
         answer(call, RGUARD_ENOTLEADER);
     }
 }
 
-void rguard__backup_on_ask(void *replica, uint64_t caller, const uint8_t *body, size_t len)
+void rguard__backup_on_ask(rguard_replica *rep, uint64_t caller, const uint8_t *body, size_t len)
 {
-    rguard_replica *rep = replica;
     struct rguard_channel *channel = rep->node.channel;
     struct rguard_backup_ask ask;
     if (!rguard__backup_ask_decode(body, len, &ask) || ask.group != rep->node.opt.group) {

@@ -8,8 +8,8 @@
 /* A call is what a replica keeps for one connection of the tool. They form a list. */
 struct rguard_backup_call;
 
-/* Implements rguard_channel_events.backup_ask. */
-void rguard__backup_on_ask(void *replica, uint64_t caller, const uint8_t *body, size_t len);
+/* Takes a request of the tool. Call it inside a loop step. */
+void rguard__backup_on_ask(rguard_replica *rep, uint64_t caller, const uint8_t *body, size_t len);
 /* Goes on with the calls that wait for a read index. Call it in each pass, after rguard__reads_process(). */
 void rguard__backup_calls_process(rguard_replica *rep);
 /* Ends the calls whose tool has left, and renews the others' budget. Call it at every tick. */

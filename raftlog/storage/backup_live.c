@@ -38,8 +38,12 @@ static int copy_entry(const struct rguard_wal_record *from, struct rguard_wal_re
 {
     void *data = malloc((size_t)from->len + 1);
     *to = *from;
-    to->data = data != NULL ? memcpy(data, from->data, from->len) : NULL;
-    return data != NULL ? 0 : -ENOMEM;
+    to->data = data;
+    if (data == NULL) {
+        return -ENOMEM;
+    }
+    memcpy(data, from->data, from->len);
+    return 0;
 }
 
 static int append(void *live, const struct rguard_wal_record *e)

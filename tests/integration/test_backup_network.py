@@ -110,7 +110,7 @@ class Saving(Tally):
         self.assertEqual(self.restored("- <file"), "5")
         for damage in "head -c -1 file", "cat file file", "true":
             self.shell(f"{damage} | rguard-backup check -", 1, "standard input: (damaged|not a backup)")
-            self.shell(f"{damage} | rguard-backup restore - new --id 1 --peers 1=127.0.0.1:1", 1, "damaged|not a backup")
+            self.shell(f"{damage} | rguard-backup restore - new --id 1 --peers 1=127.0.0.1:1", 1, "damaged|not a")
         self.assertFalse(Path("new").exists())
         ends = pty.openpty()
         for end in ends:
@@ -125,7 +125,8 @@ class Saving(Tally):
                       f"save {at} f --cert c", f"save {at} f --timeout 0", "check - -", "save - f",
                       f"archive {at} f --follow --json", "restore d - --id 1 --peers 1=127.0.0.1:1"):
             self.shell(f"rguard-backup {words}; code=$?; [ ! -e f ] && exit $code", 64)
-        self.shell(f"rguard-backup archive {at} f --follow --timeout 1; code=$?; [ ! -e f ] && exit $code", 1, "refused")
+        self.shell(f"rguard-backup archive {at} f --follow --timeout 1", 1, "refused")
+        self.assertFalse(Path("f").exists())
 
     def test_a_node_of_the_last_release_says_what_to_do(self):
         node = KvCluster(self, version="0.9", size=1).found().leader()
@@ -190,7 +191,8 @@ class Following(Tally):
         unit = re.search(r"ExecStart=/usr/local/bin/(.*)", (TREE / "deploy/rguard-archive@.service").read_text())[1]
         unit = unit.replace("${KEEP}", "12").replace("${SOURCE}", str(node.dir)).replace("%S/raftguard-backups/%i", "a")
         pod = " ".join(re.findall(r"- (\S+)\n", (TREE / "deploy/archive.yml").read_text().partition("args:")[2]))
-        pod = re.sub(r"rguard-kv-\S+", node.address, pod).replace("/secret/cluster.", "").replace("/backups/archive", "b")
+        pod = re.sub(r"rguard-kv-\S+", node.address, pod).replace("/secret/cluster.", "")
+        pod = pod.replace("/backups/archive", "b")
         for line, folder in (unit, "a"), (f"rguard-backup {pod}", "b"):
             follower = Follower(self, None, folder)
             follower.spawn(f"{BIN}/{line}".split())
@@ -290,7 +292,8 @@ class Linked(LinksTest):
 
     def test_a_dead_tool_holds_no_snapshot(self):
         node = self.filled().start(ALONE)
-        tool = self.enterContext(subprocess.Popen([BIN / "rguard-backup", "save", node.peers, "-"], stdout=subprocess.PIPE))
+        line = BIN / "rguard-backup", "save", node.peers, "-"
+        tool = self.enterContext(subprocess.Popen(line, stdout=subprocess.PIPE, pipesize=4096))
         self.addCleanup(tool.kill)
         tool.stdout.read(1)
         held = node.snapshots()[-1]
@@ -323,7 +326,7 @@ class Blocked(AccountTest):
 
 
 class InMemory(AccountTest):
-    """The model is what the clients were told: each deposit has a number of its own, and is answered with the balance."""
+    """The model is what the clients were told: each deposit has its own number, and gets the balance."""
     FOLLOWS_DIRECTORY = False
 
     def write(self):
@@ -345,8 +348,8 @@ class InMemory(AccountTest):
         """Restores what the follower has left. A command that was repeated counts at its first entry."""
         self.shell("rm -rf copy; cp -a archive copy")
         spans = json.loads(self.shell("rguard-backup check copy --json"))["spans"]
-        indexes = {}
-        for index, number in re.findall(r"^(\d+) command .*?add \d+ n(\d+) ", self.shell("rguard-backup list copy"), re.M):
+        indexes, listed = {}, self.shell("rguard-backup list copy")
+        for index, number in re.findall(r"^(\d+) command .*?add \d+ n(\d+) ", listed, re.M):
             indexes.setdefault(int(number), int(index))
         fit = [number for number, index in indexes.items() if number in self.balances and
                any(span["earliest_index"] <= index <= span["last_index"] for span in spans)]

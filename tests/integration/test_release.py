@@ -216,6 +216,13 @@ class Data(Fixtures):
         node.start("links_alone").shows(count=43)
         until(lambda: node.takes("read check"), "good tables")
 
+    def test_an_archive_in_rounds(self):
+        """The numbers 1, 2, 4 and 8 were added, and the last round is torn."""
+        self.unpack("archive-rounds")
+        node = MainNode(self)
+        self.shell(f"rguard-backup restore 1 {node.dir} --id 1 --peers 1={node.address}")
+        self.assertEqual(node.start().send("?"), "7")
+
     def test_a_snapshot_whose_files_are_packed(self):
         self.assertRegex(self.tables_go_on("91e05c13-tables", 56, "links_alone", 12).said(), "snapshot at 10,")
 

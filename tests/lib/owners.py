@@ -47,6 +47,7 @@ OWNERS = {
     "requests": "replica/client",
     "stamps": "replica/stamps",
     "reads": "replica/read.c",
+    "backup_calls": "replica/backup.c",
     "submits": "replica/service/",
     "forwarding": "replica/service/forward.c",
     "observer": "replica/events.c",

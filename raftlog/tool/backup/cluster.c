@@ -169,8 +169,12 @@ static int remote_read(const struct rguard_source *s, uint64_t index, struct rgu
     const struct rguard_wal_record *own = &r->window[index - r->before.index - 1];
     void *data = malloc((size_t)own->len + 1);
     *e = *own;
-    e->data = data != NULL ? memcpy(data, own->data, own->len) : NULL;
-    return data != NULL ? 0 : fail(r, -ENOMEM, "no memory for its entry");
+    e->data = data;
+    if (data == NULL) {
+        return fail(r, -ENOMEM, "no memory for its entry");
+    }
+    memcpy(data, own->data, own->len);
+    return 0;
 }
 
 /* ---- the snapshots --------------------------------------------------------------------------- */
