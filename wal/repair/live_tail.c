@@ -32,7 +32,9 @@ int rguard__wal_tail_open(const rguard_wal *view, const char *dir, struct rguard
     if (view->group_ops != NULL) {
         return RGUARD_ENOTSUP;
     }
-    if (view->segments.n == 0) {
+    /* The view's last segment may be one that is only ready for use. */
+    const struct wal_segment *segment = rguard__wal_segments_find(&view->segments, view->last.lsn);
+    if (segment == NULL) {
         return -ESTALE;
     }
     struct rguard_wal_tail *t = calloc(1, sizeof *t);
@@ -42,8 +44,8 @@ int rguard__wal_tail_open(const rguard_wal *view, const char *dir, struct rguard
     }
     t->meta = view->meta;
     t->last = view->last;
-    t->segment = view->segments.v[view->segments.n - 1];
-    t->end = view->end;
+    t->segment = *segment;
+    t->end = view->last.lsn + view->last.length;
     *out = t;
     return 0;
 }
