@@ -562,6 +562,13 @@ TEST_WITH(test_a_followed_directory_gives_the_committed_entries, setup, teardown
     seed = 1;
     assert_int_equal(rguard__source_follow("node", &from), 0);
     while (node.n_entries < 600) {
+        /* A follower may begin at any time, as when the next segment is ready and unused. */
+        while (rguard_wal_process(node.wal) > 0) {
+        }
+        if (draw(8) == 0) {
+            rguard__source_close(&from);
+            assert_int_equal(rguard__source_follow("node", &from), 0);
+        }
         change_node();
         assert_int_equal(from.ops->advance(&from, at), 0);
         assert_int_equal(from.committed, node.committed);
