@@ -294,7 +294,8 @@ static int begin(struct follower *f)
     if (rv != 0) {
         return rv;
     }
-    const uint64_t fetched = MAX(f->at.index, a->committed.index);
+    /* The keeper may have stored a snapshot beyond the gap already. */
+    const uint64_t fetched = f->at.index != 0 ? f->at.index : a->committed.index;
     const unsigned gaps = f->gaps + (fetched != 0 && fetched < r->from.base);
     /* A run that ends has to expect one gap. Any other shows that the log moves fast. */
     const unsigned expected = f->follows ? 0 : 1;

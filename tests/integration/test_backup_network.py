@@ -249,7 +249,8 @@ class SlowSnapshots(LinksTest):
 
     def test_one_gap_is_told_and_two_in_a_row_are_a_failure(self):
         follower = self.begin()
-        date = until(follower.date)
+        # Until it writes the tail, it may hold a snapshot, which the node then keeps.
+        date = until(lambda: follower.files("tail") and follower.date())
         for _ in range(2):
             with follower.frozen():
                 self.pass_by()
@@ -260,7 +261,6 @@ class SlowSnapshots(LinksTest):
         with follower.frozen():
             self.pass_by()
         self.reads("wait", "--paused 1 --timeout 30s")
-        until(lambda: self.write([self.node], 1) or follower.files("log-*.part-*"), "a hidden piece")
         with follower.frozen():
             self.pass_by()
             self.reads("set", "off")
