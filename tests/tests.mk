@@ -113,7 +113,7 @@ SELDOM   += detect heap_programs
 SELDOM   += kv_cluster kv_credentials kv_large kv_like_redis kv_limits kv_members kv_reads
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_stored sim_as_shipped released_programs heap exit older_blocks \
+LONG     := sim_stored sim_as_shipped released_programs backup_network heap exit older_blocks \
     matrix_cells failing_entries failing_snapshots troubles matrix_oracle sim_setups sim_schedules sim wal_oracle \
     chaos_tool converge rocksdb rocksdb_import rocksdb_options rocksdb_upkeep main shared_bugs slow_apply manual \
     guard_tools kv_cluster languages test_node sqlite upgrade upgrade_engines upgrade_rocksdb release

@@ -13,7 +13,8 @@ from pathlib import Path
 from unittest import mock
 
 from account import AccountTest
-from cluster import BIN, TREE, ClusterTest, KvCluster, MainNode, Node, RaftCluster, in_threads, member_list, run, until
+from cluster import (BIN, TREE, ClusterTest, KvCluster, MainNode, Node, RaftCluster, in_threads, lengthy, member_list,
+                     run, until)
 from test_links import ALONE, LinksTest, Tables
 
 SHORT_PERIODS = "raftlog/backup.period=return"
@@ -242,7 +243,7 @@ class SlowSnapshots(LinksTest):
             until(lambda: fetched() > before, "a round")
         self.assertEqual([file for file in follower.files("*") if ".part-" not in file.name], [])
         self.reads("set", "off")
-        until(follower.date)
+        until(lambda: follower.files("tail"))
         listed = [int(line.split()[0]) for line in follower.listed().splitlines()]
         self.assertTrue(listed[0] <= first + 1 and listed[-1] >= first + 8)
         self.assertNotIn("compacted", follower.log.read_text())
@@ -421,5 +422,6 @@ class OnRocksDB(InMemory):
     store = "rocksdb"
 
 
+@lengthy
 class FromADirectory(InMemory):
     FOLLOWS_DIRECTORY = True
