@@ -650,6 +650,9 @@ struct world
     uint64_t elected_term;
     /* At this time, a candidate last challenged a leader that had led for less time than one entry takes to apply. */
     vtime late_candidate_at;
+    /* So many leaders have had a small disk that was full, the last of them in this term. */
+    unsigned full_leaders;
+    uint64_t full_term;
     vtime fills_at;       /* A write was last made to fill or resize a cold key at this time. */
     uint64_t unconfirmed; /* A wrong snapshot up to this entry may have passed for confirmed. */
     uint64_t early;       /* The next new leader is to remove this node, unless it is 0. */

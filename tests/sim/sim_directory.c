@@ -134,7 +134,7 @@ static bool wipe(struct node *n)
         sim_file_remove(n->disk, sim_file_name(n->disk, 0));
     }
     sim_disk_unplan(n->disk);
-    sim_disk_capacity(n->disk, 0);
+    sim_disk_capacity(n->disk, n->lasting.disk);
     n->fork = NULL; /* The fork belongs to the log that is gone. */
     n->had = n->promise.last > n->had ? n->promise.last : n->had;
     n->promise = (struct promise){0};

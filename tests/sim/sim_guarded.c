@@ -580,6 +580,11 @@ uint64_t guarded_applied(const struct node *n)
     return rguard__engine_index(&replica_of(n)->node, replica_of(n)->raft);
 }
 
+bool guarded_is_full(const struct node *n)
+{
+    return replica_of(n)->full.now;
+}
+
 bool guarded_receives(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);

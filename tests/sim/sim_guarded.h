@@ -124,6 +124,9 @@ bool guarded_provisional(const struct node *n);
 /* Returns true while the node receives or installs another member's snapshot. */
 bool guarded_receives(const struct node *n);
 
+/* Returns true while the node reports a full disk. */
+bool guarded_is_full(const struct node *n);
+
 /* Returns true while the node stores a snapshot of its own state. */
 bool guarded_saves(const struct node *n);
 

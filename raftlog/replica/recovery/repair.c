@@ -609,6 +609,10 @@ static bool has_no_cluster_id(const rguard_replica *rep)
 /* Asks the leader to grant a re-sync, if this node may have one and its pause is over. */
 static void resync_ask(rguard_replica *rep)
 {
+    /* A leader has nobody to ask, and its claim to the next turn would keep the others from their rebuilds. */
+    if (rguard__leads(rep->raft)) {
+        return;
+    }
     if (!may_ask_for_resync(rep) ||
         rguard__now(&rep->node) - rep->repair.since_ms < rguard__remedy_pause(rep)) {
         return;

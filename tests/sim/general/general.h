@@ -224,6 +224,7 @@ struct lasting
     vtime behind_at;        /* That engine last kept it from storing entries at this time. */
     uint64_t disk;          /* Its disk holds this many bytes, or any number if this is 0. */
     vtime short_at;         /* That disk was last short of space at this time. */
+    bool has_led;           /* It was the leader after its last event. */
     /* Unless this is 0, its build reads only the snapshots before this entry, and up to the last that it has saved. */
     uint64_t old_since, saved;
 };

@@ -408,6 +408,18 @@ bool lasting_cut_was_unnoticed(const struct node *n, vtime since)
 
 /* ---- who must serve -------------------------------------------------------------------------- */
 
+/* Each leader whose disk fills may hand over, in that very event, also if its disk has filled before. */
+static void note_full_leader(struct node *n)
+{
+    const bool leads = n->raft->state == RAFT_LEADER;
+    const bool is_new = (leads || n->lasting.has_led) && n->w->full_term != n->raft->current_term;
+    if (is_new && lasting_is_short(n) && guarded_is_full(n)) {
+        n->w->full_term = n->raft->current_term;
+        n->w->full_leaders++;
+    }
+    n->lasting.has_led = leads;
+}
+
 void lasting_observe(struct node *n)
 {
     if (!n->w->schedule->setup.is_drawn || n->raft == NULL || n->raft->configuration.n == 0 ||
@@ -420,6 +432,7 @@ void lasting_observe(struct node *n)
     if (lasting_is_short(n)) {
         n->lasting.short_at = n->w->now;
     }
+    note_full_leader(n);
     n->filled_in_term = log_last(n->raft) >= n->w->model.n ? 0 : n->filled_in_term;
     if (n->lasting.lag != 0) {
         note_slow_member(n);

@@ -74,6 +74,7 @@ static void put_back(struct node *n, enum volume volume, vtime after)
     if (volume == BOTH_VOLUMES) {
         n->disk = c->disk; /* The other disk is leaked with the mounts of its dead processes. */
         n->victim.linked_inode = c->linked_inode;
+        sim_disk_capacity(n->disk, n->lasting.disk);
     } else {
         put_volume_back(n->disk, c->disk, volume);
         sim_disk_free(c->disk);

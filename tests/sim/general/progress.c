@@ -459,10 +459,10 @@ static vtime bound_without_lead(const struct world *w)
            3 * w->n * cost_blocking_save(w->schedule);
 }
 
-/* Counts the saves that have blocked a loop, or have freed a disk that was nearly full. */
+/* Counts the saves that have blocked a loop, or have freed a disk that was nearly full, and the full disks of leaders. */
 static unsigned costly_saves(struct world *w)
 {
-    unsigned saves = 0;
+    unsigned saves = w->full_leaders;
     FOR_EACH_NODE (n, w) {
         saves += cost_blocking_save(w->schedule) > 0 ? n->blocking_saves : n->short_saves;
     }

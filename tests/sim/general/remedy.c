@@ -104,11 +104,11 @@ void remedy_observe(struct node *n)
 {
     struct world *w = n->w;
     struct remedies *r = &n->remedies;
+    r->has_state = !node_is_repairing(n) && guarded_may_ack(n) && !guarded_provisional(n);
     if (!w->schedule->setup.is_drawn) {
         return;
     }
     r->ran_at = w->now;
-    r->has_state = !node_is_repairing(n) && guarded_may_ack(n) && !guarded_provisional(n);
     r->applied = guarded_applied(n);
     spared_observe(n);
     /* A node without a log decides about its database only when it joins a cluster. */
