@@ -26,14 +26,18 @@ struct iovec rguard__command_bytes(const struct raft_buffer *buf)
     return (struct iovec){(uint8_t *)buf->base + head, buf->len - head};
 }
 
-/* Takes the time off the command of @c, if that begins with one. */
+bool rguard__has_time_tag(struct iovec bytes)
+{
+    const uint64_t word = bytes.iov_len >= RGUARD_TIME_BYTES ? rguard__get64(bytes.iov_base) : 0;
+    return (word & TAG_MASK) == TAG &&
+           ((word & IS_ALONE) == 0 || bytes.iov_len == RGUARD_TIME_BYTES);
+}
+
+/* Takes the time off the command of @c, which begins with one. */
 static void take_time(struct rguard_content *c)
 {
-    const uint64_t word = c->len >= RGUARD_TIME_BYTES ? rguard__get64(c->cmd) : 0;
+    const uint64_t word = rguard__get64(c->cmd);
     const bool is_alone = (word & IS_ALONE) != 0;
-    if ((word & TAG_MASK) != TAG || (is_alone && c->len > RGUARD_TIME_BYTES)) {
-        return;
-    }
     c->time_ms = (int64_t)(word >> TIME_SHIFT);
     c->cmd = is_alone ? NULL : (const uint8_t *)c->cmd + RGUARD_TIME_BYTES;
     c->len -= RGUARD_TIME_BYTES;
@@ -45,7 +49,7 @@ struct rguard_content rguard__content(const struct rguard_engine *e, const struc
     (void)rguard__request_id_read(buf, &t);
     const struct iovec bytes = rguard__command_bytes(buf);
     struct rguard_content c = {.cmd = bytes.iov_base, .len = bytes.iov_len, .version = t.version};
-    if (rguard__wants_time(e, c.version)) {
+    if (rguard__wants_time(e, c.version) && rguard__has_time_tag(bytes)) {
         take_time(&c);
     }
     return c;

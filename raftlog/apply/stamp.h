@@ -6,7 +6,7 @@
  *
  *     time = {0xf5 u8, 0xc1 u8, and a u48 of: 0xb in 4 bits, is alone in 1, ms since 1970 in 43}
  *
- * The leader writes the time for RGUARD_ENGINE_TIME (replica/stamps.c). A time that is alone has no command.
+ * The leader writes the time for RGUARD_ENGINE_TIME (replica/time/stamps.c). A time that is alone has no command.
  * No UTF-8 text has the first two bytes of the tag, and few numbers do.
  *
  * Invariant: the stamps of an entry follow from its bytes and from the engine's settings, never from a state. */
@@ -37,10 +37,19 @@ struct rguard_compared
     size_t len;
 };
 
-/* Tells whether the engine @e wants a time in the entries that need this @version of it. */
+/* Returns the engine's settings for the time as one number: 0 without a time, and else engine.stamp_version plus 1. */
+static inline uint32_t rguard__time_setting(const struct rguard_engine *e)
+{
+    return (e->flags & RGUARD_ENGINE_TIME) != 0 ? (uint32_t)e->stamp_version + 1 : 0;
+}
+/* Tells whether an engine with this @setting wants a time in the entries that need this @version of it. */
+static inline bool rguard__setting_has_time(uint32_t setting, uint64_t version)
+{
+    return setting != 0 && version + 1 >= setting;
+}
 static inline bool rguard__wants_time(const struct rguard_engine *e, uint64_t version)
 {
-    return (e->flags & RGUARD_ENGINE_TIME) != 0 && version >= e->stamp_version;
+    return rguard__setting_has_time(rguard__time_setting(e), version);
 }
 /* Returns how many bytes an entry of the engine @e may have before its command, which @has_id or not. */
 static inline size_t rguard__head_bytes(const struct rguard_engine *e, bool has_id)
@@ -55,6 +64,8 @@ static inline size_t rguard__head_bytes(const struct rguard_engine *e, bool has_
 void rguard__time_write(uint8_t *to, const struct rguard_content *c);
 /* Returns the bytes behind the envelope and the request id in the buffer @buf of a command, with any time. */
 struct iovec rguard__command_bytes(const struct raft_buffer *buf);
+/* Tells whether an engine that wants a time would find one in these @bytes. */
+bool rguard__has_time_tag(struct iovec bytes);
 /* Returns what the buffer @buf of a command has for the engine @e. Its checksum need not be right. */
 struct rguard_content rguard__content(const struct rguard_engine *e, const struct raft_buffer *buf);
 /* Returns the bytes by which the command of @c is compared with others. */

@@ -259,6 +259,11 @@ static bool group_clock(struct rguard_channel *c, uint64_t id, int64_t *ms)
     return real(c)->ops->clock(real(c), id, ms);
 }
 
+static int64_t group_steady_ms(struct rguard_channel *c)
+{
+    return real(c)->ops->steady_ms(real(c));
+}
+
 static uint64_t group_bad_frames(struct rguard_channel *c)
 {
     return real(c)->ops->bad_frames(real(c));
@@ -336,6 +341,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .health = group_health,
     .time_ms = group_time_ms,
     .clock = group_clock,
+    .steady_ms = group_steady_ms,
     .bad_frames = group_bad_frames,
     .handover_fd = group_handover_fd,
     .handover = group_handover,

@@ -52,6 +52,7 @@ enum {
     RGUARD_FRAME_FAULT_MESSAGE = 46, /* protocol/fault_message.h */
     RGUARD_FRAME_TURN = 54,          /* replica/snapshot/turn.c */
     RGUARD_FRAME_FETCH_STATE = 61,   /* protocol/state_request.h */
+    RGUARD_FRAME_CLOCK = 64,         /* protocol/clock.c */
     RGUARD_FRAME_READY = 43          /* replica/report/readiness.c */
 };
 

@@ -89,6 +89,11 @@ static int64_t boot_ms(void)
     return read_ms(CLOCK_BOOTTIME);
 }
 
+int64_t rguard__transport_steady_ms(struct rguard_channel *)
+{
+    return boot_ms();
+}
+
 static int64_t wall_ms(void)
 {
     const bool wrong = RGUARD_FP_IF("raftlog/clock", "the wall clock is an hour ahead");

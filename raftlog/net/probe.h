@@ -81,6 +81,8 @@ struct rguard_peer_health rguard__transport_health(struct rguard_channel *base, 
 int64_t rguard__transport_time_ms(struct rguard_channel *base);
 /* Implements rguard_channel_ops.clock: gives a time that the clock of node @id has reached. */
 bool rguard__transport_clock(struct rguard_channel *base, uint64_t id, int64_t *ms);
+/* Implements rguard_channel_ops.steady_ms. */
+int64_t rguard__transport_steady_ms(struct rguard_channel *base);
 
 /* Begins to probe @p if it is known to answer. Call it when p->out has come up. */
 void rguard__probe_begin(struct peer *p);

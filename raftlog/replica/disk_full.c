@@ -290,6 +290,12 @@ bool rguard__disk_is_ample(rguard_replica *rep)
     return !rep->full.now && has_spare(rep, rep->requests.inflight_bytes + reserve(rep));
 }
 
+bool rguard__disk_takes_time(rguard_replica *rep)
+{
+    const uint64_t needed = rep->requests.inflight_bytes + RECORD + reserve(rep) / 2;
+    return !lacks(rep, needed) && !majority_lacks(rep, needed);
+}
+
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
 {
     const uint64_t all = rep->requests.inflight_bytes + bytes;

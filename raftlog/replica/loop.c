@@ -201,6 +201,7 @@ static void process_once(rguard_replica *rep)
     rguard__loop_run_wal(rep);
     rguard__catch_up_process(rep);
     rguard__latency_record(&rep->monitor.latency);
+    rguard__stamps_process(rep);
     rguard__reads_process(rep);
     rguard__backup_calls_process(rep);
 

@@ -72,6 +72,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
         return rv;
     }
     rguard__control_entries_note(&rep->peers, last + 1, entries, n);
+    rguard__reading_note(rep, entries, n);
     return 0;
 }
 

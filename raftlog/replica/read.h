@@ -16,6 +16,8 @@ struct rguard_read_batch
     uint64_t index;
     /* The reads also wait for the program's own proposals up to this index, unless 0. */
     uint64_t proposed;
+    /* On a leader, the batch waits for a time that will do for this arrival. It is 0 once it has one. */
+    int64_t arrival;
     /* True if the batch was begun on a follower. */
     bool on_follower;
     /* True until this follower's libraft has been told that @index is committed. */

@@ -75,9 +75,8 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__backup_calls_tick(rep);
     rguard__submits_tick(rep);
     (void)rguard__propose_after_restore(rep); /* The next tick or proposal tries again. */
-    if (rguard__time_is_due(rep)) {
-        rguard__propose_time(rep);
-    }
+    rguard__clock_tick(&rep->peers);
+    rguard__stamps_tick(rep);
     rguard__snapshot_resume(rep);
     snapshot_for_failpoint(rep);
     rguard__snapshot_request_process(rep);

@@ -45,7 +45,7 @@ OWNERS = {
     "stall": "replica/stall.c",
     "batch": "replica/batch",
     "requests": "replica/client",
-    "stamps": "replica/stamps",
+    "stamps": "replica/time",
     "reads": "replica/read.c",
     "backup_calls": "replica/backup.c",
     "submits": "replica/service/",

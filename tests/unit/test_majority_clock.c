@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This test tries the choice of a stamp's time (replica/stamps.c) on all small sets of clocks. */
-#include "raftlog/replica/replica.h"
+/* This test tries the choice of a stamp's time (protocol/clock.c) on all small sets of clocks. */
+#include "raftlog/protocol/clock.h"
 
 #include <sys/param.h>
 

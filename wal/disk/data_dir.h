@@ -157,8 +157,12 @@
  * to ignore (raftlog/protocol/replaced.h). */
 #define RGUARD_MARKER_REPLACED "replaced"
 #define RGUARD_MARKER_RESUMED  "resumed"
+/* "timed-<version + 1>" says that commands have a time from this version of the engine on. "untimed-<version + 1>" says
+ * that one of this version only seems to have one (raftlog/replica/time/reading.c). */
+#define RGUARD_MARKER_TIMED   "timed"
+#define RGUARD_MARKER_UNTIMED "untimed"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 30u
+#define RGUARD_MARKERS 32u
 
 /* ---- temporary files ---- */
 

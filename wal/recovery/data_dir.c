@@ -58,6 +58,8 @@ static const struct rguard_dir_row rows[] = {
     ROW(MARKER(TIED),                "0.10", DROP,   NOTHING, STAYS,       LEFT),
     ROW(MARKER(REBUILT),             "0.10", DROP,   NOTHING, STAYS,       LEFT),
     ROW(MARKER(SHARED),              "0.10", DROP,   NOTHING, STAYS,       LEFT),
+    ROW(MARKER(TIMED),               "0.10", DROP,   NOTHING, STAYS,       LEFT),
+    ROW(MARKER(UNTIMED),             "0.10", DROP,   NOTHING, STAYS,       LEFT),
     ROW(SEGMENT,                      "0.1", IS_LOG, NOTHING, QUARANTINED, LEFT),
     ROW(RGUARD_FILE_META,             "0.1", IS_LOG, ITS_TMP, STAYS,       LEFT),
     ROW(RGUARD_FILE_LOCK,             "0.1", KEEP,   NOTHING, STAYS,       LEFT),
