@@ -45,6 +45,10 @@ SIM_DISK := tests/sim/disk_sim*.c
 $(B)/tests/unit/test_wal_shared: $(call objects,tests/unit/test_wal_shared.c $(SIM_DISK)) $(B)/libraftguard.a
 	$(call link,-lcmocka)
 
+# The times of rguard-backup are not in the library.
+$(B)/tests/unit/test_backup_times: $(call objects,tests/unit/test_backup_times.c raftlog/tool/backup/time*.c) $(B)/libraftguard.a
+	$(call link,-lcmocka)
+
 # The tests of rguard-converge are linked with all of it but its main(). The rule names its targets, because make 4.4
 # would prefer the pattern rule above.
 CONVERGE_OBJ := $(filter-out %/main.o,$(call objects,raftlog/tool/converge/*.c raftlog/resp/resp.c guard/tool/json.c))

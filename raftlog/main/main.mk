@@ -46,4 +46,4 @@ $(B)/tests/integration/test_status: | $(B)/bin/main-program $(B)/bin/example-tal
 $(call program,concurrent-program,tests/integration/concurrent_program.c $(MAIN_SRC),-lmicrohttpd)
 $(B)/tests/integration/test_concurrent_queries: | $(B)/bin/concurrent-program $(if $(SANITIZE),,$(B)/librguard-heap.so)
 $(call program,stamped-program,tests/integration/stamped_program.c $(MAIN_SRC),-lmicrohttpd)
-$(B)/tests/integration/test_stamps $(B)/tests/integration/test_after_restore: | $(B)/bin/stamped-program $(if $(SANITIZE),,$(B)/librguard-heap.so)
+$(addprefix $(B)/tests/integration/test_,stamps after_restore point_in_time): | $(B)/bin/stamped-program $(if $(SANITIZE),,$(B)/librguard-heap.so)

@@ -50,13 +50,15 @@ struct rguard_archive_file
     int error;       /* A reading has failed with this error, so the file is not used. */
 };
 
-/* The caller sets the first three fields, and zeroes the others. */
+/* The caller sets the first four fields, and zeroes the others. */
 struct rguard_archive
 {
     char path[PATH_MAX];
     const struct rguard_backup_observer *observer; /* This may be NULL. */
     /* True if the open piece and the tail are left out, because they are being written. */
     bool omits_newest;
+    /* Unless this is NULL, a sink finds the round of its entry here. A file without rounds gives only its date. */
+    struct rguard_round *round;
 
     /* The files are in the order of their last entries, and a piece precedes a snapshot. The tail comes last. */
     struct rguard_archive_file *files;
@@ -138,7 +140,7 @@ int rguard__archive_open(struct rguard_archive *a, const char *top);
 int rguard__archive_describe(struct rguard_archive *a, struct rguard_backup_info *info);
 /* Verifies all files, and that a restore reaches the end. */
 int rguard__archive_check(struct rguard_archive *a);
-/* Gives each entry to @sink once, in order, also across the gaps. */
+/* Gives each entry to @sink once, in order, also across the gaps. It fails in the end if a file was unreadable. */
 int rguard__archive_list(struct rguard_archive *a, const struct rguard_backup_sink *sink);
 /* Moves *@first and *@last on to the next span of entries at which a restore can end. Begin with zeros. Returns false
  * after the last. */

@@ -157,6 +157,10 @@ static int pass_entry(void *reading, const struct rguard_wal_record *e)
         return e->index < r->at.index || e->term == r->at.term ? 0 : RGUARD_EREFUSED;
     }
     r->at = (struct rguard_log_end){e->term, e->index};
+    if (r->archive->round != NULL) {
+        const struct rguard_round dated = {.taken_at = r->file.info.taken_at};
+        *r->archive->round = r->file.has_rounds ? r->file.round : dated;
+    }
     return r->sink != NULL ? r->sink->entry(r->sink->user, e) : 0;
 }
 
@@ -291,7 +295,7 @@ int rguard__backup_read_any(struct rguard_backup *b, const char *path,
     if (b->is_bundle || !rguard__is_archive(path)) {
         return rguard__backup_read_file(b, path, sink, errmsg, cap);
     }
-    struct rguard_archive a = {.observer = b->observer};
+    struct rguard_archive a = {.observer = b->observer, .round = &b->round};
     b->path = path;
     int rv = rguard__archive_open(&a, path);
     if (rv == 0 && !b->choice.is_verified) {
@@ -323,13 +327,14 @@ int rguard__archive_check(struct rguard_archive *a)
                         a->path, damaged);
 }
 
-/* Returns the part of the log that has the earliest entries after @index, or NULL. */
+/* Returns the readable part of the log that has the earliest entries after @index, or NULL. */
 static struct rguard_archive_file *next_log(const struct rguard_archive *a, uint64_t index)
 {
     struct rguard_archive_file *next = NULL;
     FOR_EACH_FILE (f, a) {
         const bool is_log = f->kind == RGUARD_ARCHIVE_PIECE || (f == a->tail && next == NULL);
-        if (is_log && f->last > index && (next == NULL || f->after < next->after)) {
+        const bool is_earlier = next == NULL || f->after < next->after;
+        if (is_log && f->error == 0 && f->last > index && is_earlier) {
             next = f;
         }
     }
@@ -340,19 +345,25 @@ int rguard__archive_list(struct rguard_archive *a, const struct rguard_backup_si
 {
     struct rguard_backup whole = {.verb = NULL};
     struct reading r = {.archive = a, .sink = sink, .whole = &whole, .has_snapshot = true};
-    int rv = 0;
-    for (struct rguard_archive_file *f; rv == 0 && (f = next_log(a, r.at.index)) != NULL;) {
+    for (struct rguard_archive_file *f; (f = next_log(a, r.at.index)) != NULL;) {
         /* After a gap, the entries go on where this file begins. */
         if (f->after > r.at.index) {
             r.at = (struct rguard_log_end){f->info.snapshot_term, f->after};
         }
-        rv = f->error != 0 ? f->error : read_file(&r, f);
+        const int rv = read_file(&r, f);
+        /* Of two files that disagree, neither is known to be the wrong one. */
+        if (rv == RGUARD_EREFUSED) {
+            return rv;
+        }
+        if (rv != 0) {
+            rguard__archive_note(a, "%s", a->why);
+        }
     }
     FOR_EACH_FILE (f, a) {
-        if (f->kind != RGUARD_ARCHIVE_SNAPSHOT && f->error != 0 && !r.has_failed) {
+        if (f->kind != RGUARD_ARCHIVE_SNAPSHOT && f->error != 0) {
             return rguard__fail(a->why, sizeof a->why, f->error, "%s/%s: not listed", a->path,
                                 f->name);
         }
     }
-    return rv;
+    return 0;
 }

@@ -339,6 +339,7 @@ struct reading
     const struct rguard_series *series;
     const struct rguard_series_part *part;
     const struct rguard_backup_sink *sink;
+    const struct rguard_backup *file; /* This is the reading of the part. */
 };
 
 static int pass_state(void *reading, const struct rguard_backup *b, rguard_stream *in)
@@ -348,7 +349,8 @@ static int pass_state(void *reading, const struct rguard_backup *b, rguard_strea
         b->info.snapshot_bytes != r->part->backup.info.snapshot_bytes) {
         return -ESTALE;
     }
-    return r->part == r->series->first ? r->sink->state(r->sink->user, b, in) : 0;
+    const bool is_wanted = r->part == r->series->first && r->sink->state != NULL;
+    return is_wanted ? r->sink->state(r->sink->user, b, in) : 0;
 }
 
 static bool is_rejected(const struct rguard_series *s, uint64_t index)
@@ -364,6 +366,23 @@ static bool is_rejected(const struct rguard_series *s, uint64_t index)
     return false;
 }
 
+/* Returns the round of @e, with the earliest date of any file that has that entry. */
+static struct rguard_round round_of(const struct reading *r, const struct rguard_wal_record *e)
+{
+    struct rguard_round round = r->file->round;
+    FOR_EACH_PART(p, r->series)
+    {
+        const uint64_t date = p->backup.info.taken_at;
+        const bool has_entry = p == r->part || term_at(p, e->index) == e->term;
+        /* A node that is cut off or lags may have entries from long after its date. */
+        const bool is_dated = date != 0 && !p->backup.is_cut_off;
+        if (has_entry && is_dated && (round.taken_at == 0 || date < round.taken_at)) {
+            round.taken_at = date;
+        }
+    }
+    return round;
+}
+
 static int pass_entry(void *reading, const struct rguard_wal_record *entry)
 {
     const struct reading *r = reading;
@@ -376,6 +395,9 @@ static int pass_entry(void *reading, const struct rguard_wal_record *entry)
         is_rejected(r->series, e.index)) {
         e.type = RGUARD_BUNDLE_REJECTED;
     }
+    if (r->series->round != NULL) {
+        *r->series->round = round_of(r, &e);
+    }
     return r->sink->entry(r->sink->user, &e);
 }
 
@@ -387,12 +409,12 @@ int rguard__series_read(const struct rguard_series *s, const struct rguard_backu
         if (p->upto == 0) {
             continue;
         }
-        const struct rguard_backup_sink filter = {&(struct reading){s, p, sink}, pass_state,
-                                                  pass_entry};
         struct rguard_backup again = {.is_bundle = p->backup.is_bundle,
                                       .choice = p->backup.choice,
                                       .observer = verb != NULL ? s->whole.observer : NULL,
                                       .verb = verb};
+        struct reading r = {s, p, sink, &again};
+        const struct rguard_backup_sink filter = {&r, pass_state, pass_entry};
         const int rv = rguard__backup_read_any(&again, p->backup.path, &filter, errmsg, cap);
         if (rv != 0) {
             return rv;

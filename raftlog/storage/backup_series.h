@@ -30,7 +30,7 @@ struct rguard_series_part
 };
 
 /* The caller sets whole.observer, and whole.is_bundle if the last file is a bundle, and zeroes the parts. The series
- * then ends with that bundle, whatever the backups have beyond it. It may set the two flags too, and
+ * then ends with that bundle, whatever the backups have beyond it. It may set the two flags and the round too, and
  * whole.choice for a series of one archive. */
 struct rguard_series
 {
@@ -40,6 +40,8 @@ struct rguard_series
     bool marks_rejected;
     /* True if the series is refused unless it has backups of a majority of the voters, saved after they stopped. */
     bool needs_stopped;
+    /* Unless this is NULL, a sink finds the round of its entry here, or else the earliest date of a file that has it. */
+    struct rguard_round *round;
     /* The parts are in the order of their snapshots. The snapshot is that of @first, and @last has the end. */
     struct rguard_series_part *parts, *first, *last;
     size_t n;

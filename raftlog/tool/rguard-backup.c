@@ -2,11 +2,11 @@
 /* rguard-backup saves, checks and restores backups with the functions of backup.h, and archives with those of
  * storage/archive.h. It overwrites no backup. */
 #include "guard/tool/json.h"
-#include "raftlog/apply/apply.h"
 #include "raftlog/storage/archive.h"
 #include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/bundle.h"
 #include "raftlog/tool/backup/backup.h"
+#include "raftlog/tool/backup/times.h"
 
 #include <raftguard/backup.h>
 #include <raftguard/failpoint.h>
@@ -33,7 +33,7 @@ static const char usage[] =
     "       rguard-backup check FILE...\n"
     "       rguard-backup list FILE\n"
     "       rguard-backup restore FILE... DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
-    "                     [--to-index I | --stopped] [--oldest]\n"
+    "                     [--to-index I | --to-time TIME | --stopped] [--oldest]\n"
     "       rguard-backup export [BACKUP...] BUNDLE FILE\n"
     "       rguard-backup metrics FOLDER\n"
     "\n"
@@ -47,7 +47,7 @@ static const char usage[] =
     "              cluster has acknowledged, into a new FILE\n"
     "  archive     adds what is new to the archive FOLDER, and fails unless that is current\n"
     "  check       reads all of FILE, a backup or a bundle, and says which --to-index it allows\n"
-    "  list        prints the commands and rejections in FILE, each with its index\n"
+    "  list        prints the commands and rejections in FILE, each with its index and any time\n"
     "  restore     makes DIR, empty or missing, that of member N of a new cluster\n"
     "  export      copies a bundle, with the files that it links, into one new FILE. That begins\n"
     "              at the snapshot of an earlier BACKUP, if one is given\n"
@@ -65,6 +65,9 @@ static const char usage[] =
     "              new id. Each of the others is given it here, once. With archive, it confirms\n"
     "              that this cluster takes the place of the others in FOLDER\n"
     "  --to-index  the last entry to keep, the same for all members; later commands are left out\n"
+    "  --to-time   keeps what is known to be from before TIME, and says which --to-index that is.\n"
+    "              Write " BK_TIME_EXAMPLES
+    "\n"
     "  --oldest    save begins as early as the node's log allows. restore begins at an archive's\n"
     "              oldest snapshot that leads to the last entry, instead of its newest\n"
     "  --stopped   save refuses a node that runs. restore needs such backups of a majority of\n"
@@ -82,8 +85,9 @@ struct args
     struct rguard_restore to;
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     struct rguard_saving_options how;
-    uint64_t keep;
-    bool json, follows;
+    uint64_t keep, time_ms;
+    bool json, follows, has_zone;
+    struct bk_choice choice; /* This is made for the time. */
     /* These are the cluster's addresses, if there are any, and its credentials. */
     struct st_options target;
 };
@@ -162,49 +166,14 @@ static void show_record(const struct rguard_bundle_record *r)
     (void)printf(": %s\n", text);
 }
 
-/* Prints a line for @e if it is a rejection, or a command for the engine. */
-static int list_entry(void *args, const struct rguard_wal_record *e)
+/* Checks @file, which may be a backup or a bundle, and describes it in @b. */
+static int check(const char *file, struct rguard_backup *b, char *why, size_t cap)
 {
-    const struct args *a = args;
-    const struct raft_buffer buf = {(void *)e->data, e->len};
-    const uint64_t rejected = rguard__rejected_by(e);
-    struct rguard_request_id id;
-    if (rejected != 0 && a->json) {
-        json_print_line(
-            stdout, JSON_OBJECT({"index", json_uint(e->index)}, {"rejects", json_uint(rejected)}));
-    } else if (rejected != 0) {
-        (void)printf("%" PRIu64 " rejects %" PRIu64 "\n", e->index, rejected);
-    }
-    if (e->type != RAFT_COMMAND || (rguard__request_id_read(&buf, &id) && id.registers)) {
-        return 0;
-    }
-    char *text = rguard__command_text(rguard__command_bytes(&buf));
-    if (text == NULL) {
-        return -ENOMEM;
-    }
-    if (a->json) {
-        json_print_line(stdout,
-                        JSON_OBJECT({"index", json_uint(e->index)}, {"command", json_text(text)}));
-    } else {
-        (void)printf("%" PRIu64 " command %s\n", e->index, text);
-    }
-    free(text);
-    return 0;
-}
-
-/* Checks @file, which may be a backup or a bundle, and describes it in @b. @sink may be NULL. */
-static int check(const char *file, struct rguard_backup *b, const struct rguard_backup_sink *sink,
-                 char *why, size_t cap)
-{
-    struct rguard_backup look = {.is_bundle = true};
     if (strcmp(file, "-") == 0) {
-        return rguard__backup_read_stream(b, stdin, "standard input", sink, why, cap);
+        return rguard__backup_read_stream(b, stdin, "standard input", NULL, why, cap);
     }
-    if (rguard__backup_open(&look, file) == 0) {
-        b->is_bundle = rguard__backup_get_record(&look) != RGUARD_EFOREIGN;
-        (void)fclose(look.file);
-    }
-    return rguard__backup_read_file(b, file, sink, why, cap);
+    b->is_bundle = bk_is_bundle(file);
+    return rguard__backup_read_file(b, file, NULL, why, cap);
 }
 
 static json_object *json_spans(const struct rguard_archive *archive)
@@ -217,8 +186,8 @@ static json_object *json_spans(const struct rguard_archive *archive)
     return spans;
 }
 
-static void show_json(const struct rguard_backup *b, const char *when, bool with_range,
-                      const struct rguard_archive *archive)
+static void show_json(const struct rguard_backup *b, const struct bk_choice *choice,
+                      const char *when, bool with_range, const struct rguard_archive *archive)
 {
     const struct rguard_backup_info *i = &b->info;
     json_object *all = JSON_OBJECT(
@@ -233,6 +202,10 @@ static void show_json(const struct rguard_backup *b, const char *when, bool with
     }
     if (with_range) {
         JSON_EXTEND(all, {"earliest_index", json_uint(rguard__backup_earliest(i))});
+    }
+    if (choice->index != 0) {
+        JSON_EXTEND(all, {"to_index", json_uint(choice->index)},
+                    {"exact", json_flag(choice->is_exact)});
     }
     if (b->is_cut_off || b->is_unconfirmed) {
         JSON_EXTEND(all, {"cut_off", json_flag(b->is_cut_off)},
@@ -260,7 +233,7 @@ static void show_spans(const struct rguard_archive *archive)
 }
 
 /* Describes @b, and the spans of @archive unless that is NULL. */
-static void show(const struct rguard_backup *b, bool json, bool with_range,
+static void show(const struct rguard_backup *b, const struct args *a, bool with_range,
                  const struct rguard_archive *archive)
 {
     const struct rguard_backup_info *i = &b->info;
@@ -269,8 +242,8 @@ static void show(const struct rguard_backup *b, bool json, bool with_range,
     if (tm != NULL) {
         (void)strftime(when, sizeof when, "%FT%TZ", tm);
     }
-    if (json) {
-        show_json(b, when, with_range, archive);
+    if (a->json) {
+        show_json(b, &a->choice, when, with_range, archive);
         return;
     }
     (void)printf("cluster %016" PRIx64 "\nnode %" PRIu64 ", as of %s\nlast term %" PRIu64
@@ -353,8 +326,13 @@ static int check_options(const struct args *a, enum command command)
     if (command != SAVE && command != RESTORE && a->how.is_stopped) {
         return misused("--stopped", "only with save and restore");
     }
-    if (a->how.is_stopped && a->to.last_index != 0) {
-        return misused("--stopped", "asks for every write, so it excludes --to-index");
+    if (a->time_ms != 0 && a->to.last_index != 0) {
+        return misused("--to-time", "chooses an index, so it excludes --to-index");
+    }
+    const bool ends_early = a->time_ms != 0 || a->to.last_index != 0;
+    if (a->how.is_stopped && ends_early) {
+        return misused("--stopped",
+                       "asks for every write, so it excludes --to-index and --to-time");
     }
     if (command == COMMANDS) {
         return misused("usage",
@@ -368,8 +346,8 @@ static int check_options(const struct args *a, enum command command)
     if (a->to.id != 0 || a->to.n_peers != 0 || (a->to.cluster != 0 && command != ARCHIVE)) {
         return misused("--id, --peers, --cluster", "only with restore FILE DIR");
     }
-    if (a->to.last_index != 0) {
-        return misused("--to-index", "only with restore FILE DIR");
+    if (ends_early) {
+        return misused(a->time_ms != 0 ? "--to-time" : "--to-index", "only with restore FILE DIR");
     }
     return GO_ON;
 }
@@ -438,14 +416,15 @@ static int take_pipes(struct args *a, enum command command, const char **paths, 
                                                               : failed("no standard output");
         }
         /* A single file is checked in one pass. Any other is read twice. */
-        const int rv = n > 1 ? bk_hold_input(inputs < n ? paths[n - 1] : NULL, observer) : 0;
+        const bool is_held = n > 1 || command == LIST;
+        const int rv = is_held ? bk_hold_input(inputs < n ? paths[n - 1] : NULL, observer) : 0;
         if (rv != 0) {
             end_progress(observer->user);
             (void)fprintf(stderr, "rguard-backup: standard input: not kept: %s\n",
                           rguard_strerror(rv));
             return CODE_FAILED;
         }
-        paths[i] = n > 1 ? BK_INPUT : paths[i];
+        paths[i] = is_held ? BK_INPUT : paths[i];
     }
     return GO_ON;
 }
@@ -472,6 +451,21 @@ static int save(struct args *a, const char *dir, const char *file, struct rguard
     return bk_save(&origin, file, a->how, a->target.timeout_ms, &b->info, why, cap);
 }
 
+/* Turns --to-time into --to-index, for the series of the @n @files. */
+static int choose_index(struct args *a, const char *const *files, size_t n,
+                        const struct rguard_backup_observer *observer, char *why, size_t cap)
+{
+    if (!a->has_zone) {
+        show_note(observer->user, "--to-time has no zone, and is taken as UTC");
+    }
+    const int rv = bk_choose(files, n, a->time_ms, observer, &a->choice, why, cap);
+    if (rv == 0) {
+        a->to.last_index = a->choice.index;
+        show_note(observer->user, a->choice.says);
+    }
+    return rv;
+}
+
 /* Runs a @command that reads a series. All its @n @paths are files of that, but for the one that it writes. */
 static int run_on_series(struct args *a, enum command command, const char *const *paths, size_t n,
                          struct rguard_backup *b, char *why, size_t cap)
@@ -479,10 +473,13 @@ static int run_on_series(struct args *a, enum command command, const char *const
     struct rguard_series s = {.whole = {.is_bundle = command == EXPORT, .observer = b->observer},
                               .marks_rejected = command == EXPORT,
                               .needs_stopped = a->how.is_stopped};
-    s.whole.choice.last_index = a->to.last_index;
     s.whole.choice.is_oldest = a->how.start == RGUARD_FROM_OLDEST;
     a->to.dir = paths[n - 1];
     int rv = command == RESTORE ? rguard__restore_check(&a->to, why, cap) : 0;
+    if (rv == 0 && a->time_ms != 0) {
+        rv = choose_index(a, paths, n - 1, b->observer, why, cap);
+    }
+    s.whole.choice.last_index = a->to.last_index;
     rv = rv != 0 ? rv : rguard__series_open(&s, paths, command == CHECK ? n : n - 1, why, cap);
     if (rv == 0 && command == RESTORE) {
         rv = rguard__series_restore(&s, &a->to, &b->info, why, cap);
@@ -507,19 +504,17 @@ static int read_archive(struct args *a, enum command command, const char *top,
                         struct rguard_backup *b)
 {
     struct rguard_archive archive = {.observer = b->observer};
-    const struct rguard_backup_sink sink = {.user = a, .entry = list_entry};
     int rv = rguard__archive_open(&archive, top);
     const bool checks = rv == 0 && command == CHECK;
     if (checks) {
         rv = rguard__archive_check(&archive);
     }
     if (rv == 0) {
-        rv = command == LIST ? rguard__archive_list(&archive, &sink)
-                             : rguard__archive_describe(&archive, &b->info);
+        rv = rguard__archive_describe(&archive, &b->info);
     }
     end_progress(b->observer->user);
     if (rv == 0 && command == CHECK) {
-        show(b, a->json, false, &archive);
+        show(b, a, false, &archive);
     } else if (checks && !a->json) {
         /* After damage, the user has to choose among what is left. */
         show_spans(&archive);
@@ -541,7 +536,7 @@ static int add_to_archive(struct args *a, const char *dir, const char *top, stru
             : rguard__archive_add(dir, top, how, &b->info);
     end_progress(b->observer->user);
     if (rv == 0) {
-        show(b, a->json, false, NULL);
+        show(b, a, false, NULL);
     }
     return rv == 0 ? CODE_DONE : CODE_FAILED;
 }
@@ -562,18 +557,18 @@ static int run(struct args *a, enum command command, const char **paths, size_t 
         progress.next_ms = a->follows && !progress.terminal ? UINT64_MAX : progress.next_ms;
         return add_to_archive(a, paths[0], paths[n - 1], &b);
     }
+    if (command == LIST) {
+        end_progress(&progress);
+        return bk_list(paths[0], a->json, &observer, why, sizeof why) == 0 ? CODE_DONE
+                                                                           : failed(why);
+    }
     if (command == METRICS || (n == 1 && rguard__is_archive(paths[0]))) {
         return read_archive(a, command, paths[0], &b);
-    }
-    if (command == LIST) {
-        const struct rguard_backup_sink sink = {.user = a, .entry = list_entry};
-        b.observer = NULL;
-        return check(paths[0], &b, &sink, why, sizeof why) == 0 ? CODE_DONE : failed(why);
     }
     if (command == SAVE) {
         rv = save(a, paths[0], paths[n - 1], &b, why, sizeof why);
     } else if (command == CHECK && n == 1) {
-        rv = check(paths[0], &b, NULL, why, sizeof why);
+        rv = check(paths[0], &b, why, sizeof why);
     } else {
         rv = run_on_series(a, command, paths, n, &b, why, sizeof why);
     }
@@ -593,7 +588,7 @@ static int run(struct args *a, enum command command, const char **paths, size_t 
                       paths[0], b.info.damaged_snapshot, b.info.snapshot_index + 1);
     }
     const bool is_oldest = command == SAVE && a->how.start == RGUARD_FROM_OLDEST;
-    show(&b, a->json, !b.is_bundle && (command == CHECK || is_oldest), NULL);
+    show(&b, a, !b.is_bundle && (command == CHECK || is_oldest), NULL);
     return CODE_DONE;
 }
 
@@ -651,6 +646,10 @@ static int take_option(struct args *a, int c, const char *word)
         case 't':
             a->to.last_index = number(optarg, 10);
             return a->to.last_index != 0 ? GO_ON : misused("--to-index", "not a number from 1 on");
+        case 'w':
+            a->time_ms = bk_time_parse(optarg, &a->has_zone);
+            return a->time_ms != 0 ? GO_ON
+                                   : misused("--to-time", "not a time such as " BK_TIME_EXAMPLES);
         case 'k':
             a->keep = number(optarg, 10);
             return a->keep >= 2 ? GO_ON : misused("--keep", "not a number from 2 on");
@@ -691,16 +690,25 @@ static void adjust_limits(void)
 
 int main(int argc, char **argv)
 {
-    static const struct option longs[] = {
-        {"id", required_argument, NULL, 'i'},      {"peers", required_argument, NULL, 'p'},
-        {"cluster", required_argument, NULL, 'c'}, {"to-index", required_argument, NULL, 't'},
-        {"oldest", no_argument, NULL, 'o'},        {"stopped", no_argument, NULL, 's'},
-        {"json", no_argument, NULL, 'j'},          {"help", no_argument, NULL, 'h'},
-        {"version", no_argument, NULL, 'v'},       {"keep", required_argument, NULL, 'k'},
-        {"follow", no_argument, NULL, 'f'},        {"key-file", required_argument, NULL, 'K'},
-        {"cert", required_argument, NULL, 'C'},    {"cert-key", required_argument, NULL, 'P'},
-        {"ca", required_argument, NULL, 'A'},      {"group", required_argument, NULL, 'g'},
-        {"timeout", required_argument, NULL, 'T'}, {NULL, 0, NULL, 0}};
+    static const struct option longs[] = {{"id", required_argument, NULL, 'i'},
+                                          {"peers", required_argument, NULL, 'p'},
+                                          {"cluster", required_argument, NULL, 'c'},
+                                          {"to-index", required_argument, NULL, 't'},
+                                          {"oldest", no_argument, NULL, 'o'},
+                                          {"stopped", no_argument, NULL, 's'},
+                                          {"json", no_argument, NULL, 'j'},
+                                          {"help", no_argument, NULL, 'h'},
+                                          {"version", no_argument, NULL, 'v'},
+                                          {"keep", required_argument, NULL, 'k'},
+                                          {"follow", no_argument, NULL, 'f'},
+                                          {"key-file", required_argument, NULL, 'K'},
+                                          {"cert", required_argument, NULL, 'C'},
+                                          {"cert-key", required_argument, NULL, 'P'},
+                                          {"ca", required_argument, NULL, 'A'},
+                                          {"group", required_argument, NULL, 'g'},
+                                          {"timeout", required_argument, NULL, 'T'},
+                                          {"to-time", required_argument, NULL, 'w'},
+                                          {NULL, 0, NULL, 0}};
     struct args a = {.to = {.size = sizeof a.to, .peers = a.peers},
                      .target = {.name = "rguard-backup", .prefix = "rguard-"}};
     int code = GO_ON;

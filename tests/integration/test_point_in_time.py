@@ -1,9 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""rguard-backup restores a backup up to an index."""
+"""rguard-backup restores a backup up to an index or a time."""
 import json
+import re
+import time
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
 from typing import Any
 
 from cluster import ClusterTest, MainNode, RaftCluster, peers, run, until
+from test_backup_network import Follower
+from test_stamps import LATER, TIME, VERSIONED, Stamped
 
 
 class Tally(MainNode):
@@ -72,3 +78,82 @@ class PointInTime(ClusterTest):
     def test_wrong_flags_are_refused(self) -> None:
         for words in "check f --oldest", "save d f --to-index 1", "--oldest", "--to-index 0", "--to-index 1,000":
             self.expect(64, "--oldest: only|--to-index: (only|not a number)", f"rguard-backup {words}")
+
+
+class ToTime(ClusterTest):
+    def listed(self, files: str) -> list[Any]:
+        return [json.loads(line) for line in self.shell(f"rguard-backup list {files} --json").splitlines()]
+
+    def restore(self, files: str, when: object, code: int, pattern: str, node: Any = None) -> Any:
+        node = node or Tally(self)
+        self.shell(f"rguard-backup restore {files} {node.dir} --id 1 {peers([node])} --to-time '{when}'", code, pattern)
+        self.assertEqual(Path(node.dir).exists(), code == 0)
+        return node
+
+    def test_stamps_are_listed_and_choose_the_same_entry_in_every_zone(self) -> None:
+        node = Stamped(self).start(**TIME, **LATER)
+        node.write(1)
+        node.write(VERSIONED)
+        stamps = []
+        for amount in 2, 4, 8:
+            time.sleep(0.002)
+            stamps.append(datetime.fromtimestamp(0, timezone.utc) + timedelta(milliseconds=node.write(amount)))
+        self.shell(f"rguard-backup save {node.dir} backup")
+        plain, *_, two, four, eight = self.listed("backup")
+        self.assertEqual(plain, {"index": plain["index"], "command": "\\x01" + 7 * "\\x00"})
+        self.assertEqual([datetime.fromisoformat(line["time"]) for line in (two, four, eight)], stamps)
+        self.shell("cat backup | rguard-backup list -", 0, rf"command \\x04(\\x00){{7}}\tat {four['time']}\n")
+
+        restore, index = f"rguard-backup restore backup {peers(RaftCluster(self).nodes)}", four["index"] - 1
+        words = f"--to-time '{stamps[1].replace(tzinfo=None)}'"
+        said = self.shell(f"TZ=JST-9 {restore} a --id 1 {words} --json", 0, rf"(?s)as UTC.*--to-index {index}\. .*exact")
+        made = json.loads(said.splitlines()[-1])
+        self.assertEqual((made["to_index"], made["last_index"], made["exact"]), (index, index, True))
+        self.shell(f"TZ=HST10 {restore} b --id 2 --cluster {made['cluster']} {words}")
+        self.shell(f"{restore} c --id 3 --cluster {made['cluster']} --to-index {index}")
+        self.restore("backup", "2001-01-01 00:00", 1, "first known time")
+        self.restore("backup", "2201-01-01 00:00", 1, r"after the last known time.*--to-index \d")
+
+    def test_the_rounds_of_an_archive_date_any_engine(self) -> None:
+        node = Tally(self).start()
+        self.assertEqual(node.send("1"), "1")
+        follower = Follower(self, node.address).start()
+        follower.gets("command \\x01")
+        for amount in 2, 4:
+            node.send(str(amount))
+            follower.gets(f"command \\x0{amount}")
+        follower.kill()
+        self.assertRegex(follower.listed(), r"x04\S*\tbetween \S+Z and \S+Z\n")
+        by = datetime.fromisoformat(self.listed("archive")[1]["by"])
+        for when, total in (by, "1"), (by + timedelta(milliseconds=1), "3"):
+            self.assertEqual(self.restore("archive", when, 0, "archive's machine").start().send("?"), total)
+        self.restore("archive", by, 0, "Earlier writes may be left out")
+
+    def test_dates_choose_among_files_and_a_gap_is_refused(self) -> None:
+        node = Tally(self).start(SNAPSHOT_TRAILING="1")
+        dates: list[datetime] = []
+        for amount in 1, 2, 4:
+            node.send(str(amount))
+            if amount == 4:
+                for _ in range(3):
+                    node.send("0")
+                    until(lambda: run(f"rguard-member {node.address} snapshot 1")[0] == 0, "a snapshot")
+                node.send("0")
+            time.sleep(1.6 if dates else 0)
+            self.shell(f"rguard-backup archive {node.dir} archive; rguard-backup save {node.dir} backup{amount}")
+            checked = json.loads(self.shell(f"rguard-backup check backup{amount} --json"))
+            dates.append(datetime.fromisoformat(checked["taken_at"]))
+        first, second, *_ = (datetime.fromisoformat(line["by"]) for line in self.listed("archive"))
+        for files, when in ("archive", first), ("backup2 backup1", dates[0] + timedelta(seconds=3)):
+            restored = self.restore(files, when + timedelta(milliseconds=1), 0, "a later write may be kept")
+            self.assertEqual(restored.start().send("?"), "1")
+        self.restore("archive", second + timedelta(milliseconds=1), 1, r"in a gap.*--to-index \d")
+        self.restore("backup1", dates[0], 1, "first known time")
+        self.shell("truncate -s -1 $(ls archive/*/log-* | tail -n 1)")
+        self.restore("archive", first + timedelta(milliseconds=1), 0, "(?s)damaged.*is --to-index")
+
+    def test_wrong_words_are_refused(self) -> None:
+        self.restore("f", "yesterday", 64, re.escape('such as "2027-01-31 14:05"'))
+        for flag in "--to-index 3", "--stopped":
+            self.restore(f"f {flag}", "2027-01-31 14:05", 64, "excludes --to-index")
+        self.expect(64, "--to-time: only with restore", "rguard-backup check f --to-time 2027-01-31T14:05")
