@@ -129,20 +129,25 @@ class ToTime(ClusterTest):
             self.assertEqual(self.restore("archive", when, 0, "archive's machine").start().send("?"), total)
         self.restore("archive", by, 0, "Earlier writes may be left out")
 
+    def archived(self, node: Tally) -> datetime:
+        """Runs until no entry is left in the tail, and returns the archive's date."""
+        def attempt() -> Any:
+            made = json.loads(self.shell(f"rguard-backup archive {node.dir} archive --json").splitlines()[-1])
+            return any(Path("archive").glob(f"*/log-*-{made['last_index']:020}")) and made
+        return datetime.fromisoformat(until(attempt, "a piece with all entries")["taken_at"])
+
     def test_dates_choose_among_files_and_a_gap_is_refused(self) -> None:
         node = Tally(self).start(SNAPSHOT_TRAILING="1")
         dates: list[datetime] = []
         for amount in 1, 2, 4:
+            until(lambda: not dates or self.archived(node) > dates[-1], "a later date")
             node.send(str(amount))
-            if amount == 4:
-                for _ in range(3):
-                    node.send("0")
-                    until(lambda: run(f"rguard-member {node.address} snapshot 1")[0] == 0, "a snapshot")
+            for _ in range(3 if amount == 4 else 0):
+                until(lambda: run(f"rguard-member {node.address} snapshot 1")[0] == 0, "a snapshot")
                 node.send("0")
-            time.sleep(1.6 if dates else 0)
-            self.shell(f"rguard-backup archive {node.dir} archive; rguard-backup save {node.dir} backup{amount}")
-            checked = json.loads(self.shell(f"rguard-backup check backup{amount} --json"))
-            dates.append(datetime.fromisoformat(checked["taken_at"]))
+            self.archived(node)
+            saved = json.loads(self.shell(f"rguard-backup save {node.dir} backup{amount} --json"))
+            dates.append(datetime.fromisoformat(saved["taken_at"]))
         first, second, *_ = (datetime.fromisoformat(line["by"]) for line in self.listed("archive"))
         for files, when in ("archive", first), ("backup2 backup1", dates[0] + timedelta(seconds=3)):
             restored = self.restore(files, when + timedelta(milliseconds=1), 0, "a later write may be kept")
