@@ -106,7 +106,8 @@ class ToTime(ClusterTest):
 
         restore, index = f"rguard-backup restore backup {peers(RaftCluster(self).nodes)}", four["index"] - 1
         words = f"--to-time '{stamps[1].replace(tzinfo=None)}'"
-        said = self.shell(f"TZ=JST-9 {restore} a --id 1 {words} --json", 0, rf"(?s)as UTC.*--to-index {index}\. .*exact")
+        said = self.shell(f"TZ=JST-9 {restore} a --id 1 {words} --json", 0,
+                          rf"(?s)as UTC.*--to-index {index}\. .*exact")
         made = json.loads(said.splitlines()[-1])
         self.assertEqual((made["to_index"], made["last_index"], made["exact"]), (index, index, True))
         self.shell(f"TZ=HST10 {restore} b --id 2 --cluster {made['cluster']} {words}")
