@@ -99,6 +99,7 @@ typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
 #define NEVER UINT64_MAX
 
 #include "engine/engine.h"
+#include "general/clocks.h"
 #include "general/general.h"
 #include "general/old_copy.h"
 #include "general/setup.h"
@@ -265,6 +266,7 @@ struct node
     struct remedies remedies;
     struct spared spared;
     struct lasting lasting;
+    struct clocks clocks;
     struct following following;
     struct caller caller;
     enum typo typo;      /* The operator has mistyped this in the node's options. */
@@ -620,6 +622,7 @@ struct world
     struct bugs bugs;
     struct shared_bugs shared;
     struct damage_to_state damage;
+    struct cluster_time time;
     struct task task;
     struct model model;
     struct trace trace;

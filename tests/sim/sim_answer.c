@@ -83,6 +83,7 @@ void oracle_op(struct op *op)
         check_write(w, op);
     } else if (op->kind == OP_GET) {
         check_read(w, op);
+        clocks_judge_read(op);
     }
     if (op->index > w->model.acked) {
         w->model.acked = op->index;

@@ -637,6 +637,16 @@ void on_closed(struct world *w, struct event *e)
     e->p = NULL;
 }
 
+static bool c_clock(struct rguard_channel *base, uint64_t id, int64_t *ms)
+{
+    return clocks_probe(channel_of(base)->n, id, ms);
+}
+
+static int64_t c_steady_ms(struct rguard_channel *base)
+{
+    return clocks_steady_ms(channel_of(base)->n);
+}
+
 static const struct rguard_channel_ops ops = {
     .start = c_start,
     .peer = c_peer,
@@ -655,6 +665,8 @@ static const struct rguard_channel_ops ops = {
     .arm = c_arm,
     .disarm = c_disarm,
     .now_ms = c_now_ms,
+    .clock = c_clock,
+    .steady_ms = c_steady_ms,
     .random = c_random,
     .watch = c_watch,
     .work = c_work,

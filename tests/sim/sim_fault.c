@@ -590,7 +590,7 @@ void step_do(struct world *w, const struct step *s)
     }
     if (watchdog_step(w, n, s) || bug_step(w, s) || election_step(w, n, s) || damage_step(n, s) ||
         shared_step(w, s) || operator_step(w, n, s) || lasting_step(w, n, s) ||
-        old_copy_step(n, s) || s->kind >= STEP_THEN_REST) {
+        old_copy_step(n, s) || clocks_step(w, s) || s->kind >= STEP_THEN_REST) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {

@@ -12,6 +12,7 @@
 
 #include "guard/arena/window/window.h"
 #include "guard/support/testing.h"
+#include "raftlog/replica/service/outcomes.h"
 #include "wal/repair/repair.h"
 
 #define ENTRY_BYTES (24u * 1024u)
@@ -120,6 +121,12 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
     RGUARD_ASSERT(engine == g->engine.user);
     g->in_entry = true;
     watchdog_apply(n, index);
+    clocks_applying(n, index);
+    /* The time is all that such an entry has, and the oracle keeps that. */
+    if (cmd == NULL) {
+        g->in_entry = false;
+        return 0;
+    }
     damage_find(n, FINDING_IN_APPLY, 0);
     if (world->schedule->setup.is_drawn) {
         shared_apply(n, index, engine_key_of(cmd));
@@ -348,6 +355,9 @@ static void act_as_program(const struct schedule *s, rguard_replica *rep)
 {
     rep->node.restarts = s->setup.policy != POLICY_ABORT;
     rep->submits.session.is_early = !s->setup.proposes;
+    /* Only the leader of a service advances the time, and a replica knows its service by these counts. */
+    static struct rguard_request_counts none;
+    rep->monitor.requests = s->setup.timed != 0 && !s->setup.proposes ? &none : NULL;
     if (!s->setup.proposes) {
         rguard__start_meanwhile(rep);
     }

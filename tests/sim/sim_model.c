@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "raftlog/apply/stamp.h"
 #include "raftlog/protocol/protocol.h"
 
 static void begin_with_state(struct world *w);
@@ -69,6 +70,14 @@ static bool is_new_request(struct model *m, const struct rguard_request_id *t)
     return is_new;
 }
 
+/* Returns what the command @e has for the engine. */
+static struct rguard_content content_of(const struct world *w, const struct raft_entry *e)
+{
+    struct rguard_engine settings = {};
+    engine_set_time(&w->schedule->setup, &settings);
+    return rguard__content(&settings, &e->buf);
+}
+
 /* Returns the id of the SET in the log entry @e, or 0 if it has none, or repeats a request. */
 static uint64_t op_of(struct world *w, const struct raft_entry *e)
 {
@@ -82,8 +91,9 @@ static uint64_t op_of(struct world *w, const struct raft_entry *e)
     if (e->type != RAFT_COMMAND || e->buf.len < head) {
         return 0;
     }
-    const char *cmd = (const char *)e->buf.base + head;
-    if (kv_command_check(cmd, e->buf.len - head, &op, &n) != 0 || op != KV_OP_SET) {
+    const struct rguard_content c = content_of(w, e);
+    const char *cmd = c.cmd;
+    if (cmd == NULL || kv_command_check(cmd, c.len, &op, &n) != 0 || op != KV_OP_SET) {
         return 0;
     }
     (void)kv_command_next(cmd, &cursor);
@@ -124,6 +134,7 @@ static void model_reject(struct world *w, uint64_t index)
     struct model *m = &w->model;
     m->v[index - 1].rejected_op = m->v[index - 1].op;
     m->v[index - 1].op = 0;
+    m->v[index - 1].has_only_time = false;
     engine_close(m->engine);
     for (unsigned key = 0; key < MOST_KEYS; key++) {
         m->keys[key].n = 0;
@@ -194,6 +205,8 @@ void model_append(struct world *w, const struct raft_entry *e, uint64_t term)
                               .members = e->type == RAFT_CHANGE ? model_members_crc(w, &e->buf) : 0,
                               .committed_in = term,
                               .op = op_of(w, e)};
+    clocks_committed(w, x, m->n);
+    x->has_only_time = x->time_ms != 0 && content_of(w, e).cmd == NULL;
     model_apply(w, m->n);
     if (rejected_by(e) != 0 && oracle_rejection(w, rejected_by(e))) {
         model_reject(w, rejected_by(e));

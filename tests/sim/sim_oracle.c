@@ -579,6 +579,7 @@ void oracle_node(struct node *n)
         return;
     }
     lasting_observe(n);
+    clocks_observe(n);
     remedy_observe(n);
     if (n->repair.unjudged && !node_is_repairing(n)) {
         oracle_boot(n);

@@ -14,6 +14,10 @@ struct model_entry
     uint64_t digest;       /* This is the digest of the state after the entry. */
     uint64_t op;           /* For a SET that takes effect, this is the id of the operation. */
     uint64_t rejected_op;  /* The id is here instead once the entry has been rejected. */
+    /* Its leader has given it this time, or 0, at the true time @stamped_at. */
+    int64_t time_ms;
+    vtime stamped_at;
+    bool has_only_time; /* True if it has nothing else, and is not rejected. */
 };
 
 struct model_version

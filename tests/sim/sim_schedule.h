@@ -171,6 +171,8 @@
     X(PROBE, "probe", 0)                                                                               \
     /* [bytes] The clients write all cold keys again, with so many bytes more than the least. */       \
     X(RESIZE, "resize", 1)                                                                             \
+    /* [bit set of nodes, s ahead, s behind] Their wall clocks are set to be off by so much. */        \
+    X(WALL, "wall", 3)                                                                                 \
     /* [node*] The node's machine is lost for good. */                                                 \
     X(LOST, "lost", 1)                                                                                 \
     /* [node*, node*] The first node cannot reach the second for good, in either direction. */         \

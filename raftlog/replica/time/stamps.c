@@ -48,6 +48,7 @@ static void search_log(rguard_replica *rep)
         return;
     }
     *s = (struct rguard_stamps){.term = rguard__term(rep->raft), .rejected = s->rejected};
+    rep->peers.read_index.inherited = rguard__log_last(rep->raft);
     const bool has_state = rguard__snapshot_index(rep->raft) != 0 ||
                            rguard__marker(&rep->node, RGUARD_MARKER_FOUNDER) != 0;
     s->is_new = !find_last_command(rep, &s->floor_ms) && !has_state;

@@ -314,6 +314,12 @@ static struct rguard_engine arena_callbacks(struct engine *e)
     return c;
 }
 
+void engine_set_time(const struct setup *setup, struct rguard_engine *out)
+{
+    out->flags |= setup->timed != 0 ? RGUARD_ENGINE_TIME : 0;
+    out->stamp_version = setup->timed == 2 ? setup->version : 0;
+}
+
 struct rguard_engine engine_callbacks(struct engine *e)
 {
     const struct setup *s = e->setup;
@@ -331,6 +337,7 @@ struct rguard_engine engine_callbacks(struct engine *e)
                               .prefetch = s->prefetches ? prefetch : NULL,
                               .version = s->version};
     c.flags |= engine_is_concurrent(e) ? RGUARD_ENGINE_CONCURRENT_QUERIES : 0;
+    engine_set_time(s, &c);
     snapshots_callbacks(e, &c);
     return c;
 }

@@ -80,6 +80,8 @@ struct engine *engine_open(const struct setup *setup, struct node *n);
 void engine_close(struct engine *e);
 /* Returns the callbacks and flags that a program would give the replica for @e. */
 struct rguard_engine engine_callbacks(struct engine *e);
+/* Gives @out the settings for the time that @setup has. */
+void engine_set_time(const struct setup *setup, struct rguard_engine *out);
 /* Applies a SET of rguard-kv. */
 int engine_apply(struct engine *e, uint64_t index, const void *cmd, size_t len, void **result);
 /* Returns the number of the record that the SET @cmd writes. */

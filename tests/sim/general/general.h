@@ -12,6 +12,7 @@
  *     operator.c    mistypes, corrects, restarts and replaces, as the manual says
  *     found.c       gives the command that founds the cluster, and judges who obeys it
  *     lasting.c     has the faults that stay for good, and says who must serve despite them
+ *     clocks.c      has the wall clocks, and judges the cluster's time
  *     limits.c      says which stated limits explain a missed bound
  *     progress.c    runs the progress phase
  *

@@ -651,6 +651,29 @@ static void draw_command(struct maker *m, bool faults)
     }
 }
 
+/* One engine in six has a time. Wall clocks then go wrong by seconds or by a year, for a while or for good. */
+static void draw_clocks(struct maker *m, bool faults)
+{
+    struct schedule *s = m->s;
+    s->setup.timed = one_in(m, 6) ? 1 + below(m, 2) : 0;
+    for (unsigned left = faults && s->setup.timed != 0 ? below(m, 4) : 0; left > 0; left--) {
+        const uint64_t nodes = one_in(m, 2) ? UINT64_C(1) << any_node(m)
+                               : one_in(m, 2) ? ALL_MEMBERS
+                                              : below(m, ALL_MEMBERS);
+        const uint64_t seconds = spread(m, 2, 1 << 25);
+        const bool is_ahead = !one_in(m, 3);
+        const vtime at = one_in(m, 8) ? 0 : some_time(m);
+        put(m, at, STEP_WALL, nodes, is_ahead ? seconds : 0, is_ahead ? 0 : seconds);
+        if (one_in(m, 2)) {
+            put(m, at + spread(m, m->ms, 8 * m->ms) * MS, STEP_WALL, nodes, 0, 0);
+        }
+    }
+    /* Only a long rest shows the step that follows the wall clocks. */
+    if (schedule_has(s, STEP_WALL) && one_in(m, 32)) {
+        put(m, 0, STEP_THEN_REST, MIN(330000 / m->ms, 1000), 0, 0);
+    }
+}
+
 void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 80)};
@@ -682,6 +705,7 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_old_copy(&m);
     }
     draw_command(&m, faults);
+    draw_clocks(&m, faults);
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {
         step->at = MIN(step->at, s->end);

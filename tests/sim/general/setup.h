@@ -46,6 +46,7 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(prefetches, 1)       /* It has prefetch(). */                                                \
     X(concurrent, 1)       /* With commit(), it sets RGUARD_ENGINE_CONCURRENT_QUERIES. */          \
     X(version, 100)        /* This is engine.version, which some commands need. */                 \
+    X(timed, 2) /* It sets RGUARD_ENGINE_TIME, and with 2 a stamp_version that is its version. */  \
     /* ---- sizes and costs, which differ from member to member by up to 40 % */                   \
     X(cold_bytes, 16000) /* The keys that are seldom written have so many bytes more. */           \
     X(apply_us, 1000000) /* One entry takes this long. */                                          \
