@@ -297,10 +297,16 @@ void rguard__transport_query(struct rguard_channel *base, const char *address, c
 static void on_backup_ask(struct connection *conn, const struct rguard_frame *f)
 {
     const struct rguard_channel_events *events = &conn->c->cfg.events;
-    if (f->type == RGUARD_FRAME_BACKUP_ASK && events->backup_ask != NULL) {
-        rguard__connection_deadline(conn, BACKUP_IDLE_MS);
-        events->backup_ask(events->user, conn->caller, f->body, f->len);
+    if (f->type != RGUARD_FRAME_BACKUP_ASK || events->backup_ask == NULL) {
+        return;
     }
+    /* The replies to a caller that does not read them would pile up here. */
+    if (conn->waiting != NULL || uv_stream_get_write_queue_size((uv_stream_t *)&conn->tcp) > 0) {
+        rguard__connection_reject(conn, "request for a backup before the last reply was read");
+        return;
+    }
+    rguard__connection_deadline(conn, BACKUP_IDLE_MS);
+    events->backup_ask(events->user, conn->caller, f->body, f->len);
 }
 
 static struct connection *connection_of(struct rguard_channel *base, uint64_t caller)

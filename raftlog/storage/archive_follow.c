@@ -45,7 +45,7 @@
 struct keeper
 {
     const struct rguard_origin *origin;
-    uint64_t cluster;
+    uint64_t patience_ms, cluster;
     struct rguard_archive_run run;
     struct rguard_rejection_list rejections;
     pthread_t thread;
@@ -101,11 +101,23 @@ static int source_has_failed(struct follower *f)
 
 /* ---- the keeper ------------------------------------------------------------------------------ */
 
+/* One attempt would not do: a cluster that is far away is found only after several, and it may be electing. */
+static int keeper_open(struct keeper *k)
+{
+    for (;; (void)usleep(ROUND_MS * 1000)) {
+        const int rv = k->origin->open(k->origin->user, &k->run.from);
+        if (rv == 0 || rv == -EINVAL || clock_ms(CLOCK_MONOTONIC) >= k->began_ms + k->patience_ms) {
+            return rv;
+        }
+        rguard__source_close(&k->run.from);
+    }
+}
+
 static void *keep(void *keeper)
 {
     struct keeper *k = keeper;
     struct rguard_archive_run *r = &k->run;
-    int rv = k->origin->open(k->origin->user, &r->from);
+    int rv = keeper_open(k);
     if (rv == 0 && r->from.member.cluster != k->cluster) {
         rv = rguard__source_fail(&r->from, RGUARD_EREFUSED, "%s: has another cluster now",
                                  r->from.dir);
@@ -154,13 +166,16 @@ static int keeper_start(struct follower *f)
     return k->runs ? 0 : FAIL(f, -error, "no thread for the snapshots: %s", strerror(error));
 }
 
-/* Sets f->has_base from the files as they are now. */
+/* Sets f->has_base from the files as they are now. After its loss the log begins anew, since the next snapshot may be
+ * older than the archive's log, or that may have a hole which the source can fill. */
 static int look_for_base(struct follower *f)
 {
+    const bool had_base = f->has_base;
     f->has_base = false;
     const int rv = rguard__archive_load(&f->run.archive);
     f->run.joint = joint_of(f);
     f->has_base = rv == 0 && rguard__run_last_snapshot(&f->run) != NULL;
+    f->has_begun &= f->has_base || !had_base;
     return rv;
 }
 
@@ -177,7 +192,10 @@ static int keeper_join(struct follower *f)
     k->rests_until_ms = now + MIN(REST_FACTOR * (now - k->began_ms), RGUARD_ARCHIVE_PERIOD * 1000);
     const int rv = look_for_base(f);
     f->tries = f->has_base ? 0 : f->tries + 1;
-    f->run.writer.reserve = rguard__source_reserve(&f->run.from, f->run.archive.path);
+    /* The node's state may have grown. A source that has failed may not know of the node. */
+    if (f->run.from.error == 0) {
+        f->run.writer.reserve = rguard__source_reserve(&f->run.from, f->run.archive.path);
+    }
     return rv;
 }
 
@@ -356,7 +374,6 @@ static size_t gather(struct follower *f)
 static int before_rejection(struct follower *f, const struct rguard_wal_record *e)
 {
     const struct rguard_rejection_list *all = &f->rejections;
-    const bool had_base = f->has_base;
     int rv = f->is_held ? 0 : complete_piece(f);
     f->is_held = true;
     const bool is_listed = all->n > 0 && all->each[all->n - 1].at >= e->index;
@@ -364,13 +381,11 @@ static int before_rejection(struct follower *f, const struct rguard_wal_record *
         return FAIL(f, -ENOMEM, "no memory");
     }
     /* The keeper may be about to delete the older snapshots. */
-    rv = rv != 0 || !had_base ? rv : keeper_join(f);
+    rv = rv != 0 || !f->has_base ? rv : keeper_join(f);
     rv = rv != 0 ? rv : look_for_base(f);
-    if (rv != 0 || f->has_base || !had_base) {
+    if (rv != 0 || f->has_begun) {
         return rv;
     }
-    /* The snapshot that is needed now may be older than the archive's log. */
-    f->has_begun = false;
     return FAIL(f, AGAIN,
                 "entry %" PRIu64 " has been rejected, so the archive needs another snapshot",
                 rguard__rejected_by(e));
@@ -430,30 +445,43 @@ static bool piece_is_due(const struct follower *f)
 /* Gets the log the snapshot that it lacks. */
 static int seek_base(struct follower *f)
 {
+    if (!f->has_begun) {
+        return FAIL(f, AGAIN, "%s: what its damaged files had is fetched anew",
+                    f->run.archive.path);
+    }
+    RGUARD_ASSERT(f->is_held);
     if (f->tries >= MOST_TRIES) {
         return FAIL(f, RGUARD_EREFUSED, "%s: the snapshot that its log needs could not be stored",
                     f->run.archive.path);
     }
-    /* What has been shown stays, and the rest waits for another snapshot. */
-    const int rv = f->is_held ? 0 : complete_piece(f);
-    f->is_held = true;
-    return rv != 0 || f->keeper.runs ? rv : keeper_start(f);
+    return f->keeper.runs ? 0 : keeper_start(f);
+}
+
+/* Shows the log that was held, once its snapshot is there. That needs no source, which may have gone for good. A run
+ * that ends writes one piece, since that is what --keep counts. */
+static int show_held(struct follower *f)
+{
+    const int rv = f->keeper.runs && f->keeper.is_done ? keeper_join(f) : 0;
+    const bool is_ready = f->has_begun && f->has_base && f->at.index >= f->earlier_end;
+    if (rv != 0 || !f->follows || !f->is_held || !is_ready) {
+        return rv;
+    }
+    f->is_held = false;
+    return complete_piece(f);
 }
 
 static int tend(struct follower *f)
 {
     struct keeper *k = &f->keeper;
-    int rv = k->runs && k->is_done ? keeper_join(f) : 0;
+    int rv = show_held(f);
     if (rv != 0 || !f->has_base) {
         return rv != 0 ? rv : seek_base(f);
     }
-    /* A run that ends writes one piece, since that is what --keep counts. */
     if (!f->follows) {
         return 0;
     }
-    if (f->is_held ? f->at.index >= f->earlier_end : piece_is_due(f)) {
+    if (!f->is_held && piece_is_due(f)) {
         rv = complete_piece(f);
-        f->is_held = false;
     }
     const bool may_work = !k->runs && clock_ms(CLOCK_MONOTONIC) >= k->rests_until_ms;
     return rv == 0 && f->wants_keeper && may_work ? keeper_start(f) : rv;
@@ -567,20 +595,21 @@ static int use_source(struct follower *f)
         }
         if (!f->is_held) {
             f->gaps = 0;
-            watch_contact(f);
             rv = write_tail(f);
             rv = rv != 0 ? rv : claim(f);
-        }
-        if (rv != 0) {
-            return rv;
+            if (rv != 0) {
+                return rv;
+            }
+            watch_contact(f);
         }
         rest_until(f, began_ms + ROUND_MS);
     }
 }
 
 /* A run that follows waits for ever, once it has begun. */
-static int fetch(struct follower *f, uint64_t patience_ms)
+static int fetch(struct follower *f)
 {
+    const uint64_t patience_ms = f->keeper.patience_ms;
     struct rguard_archive *a = &f->run.archive;
     char told[sizeof a->why] = "";
     uint64_t until_ms = clock_ms(CLOCK_MONOTONIC) + patience_ms;
@@ -589,7 +618,7 @@ static int fetch(struct follower *f, uint64_t patience_ms)
         int rv = open_source(f);
         until_ms = rv == 0 && f->follows ? UINT64_MAX : until_ms;
         rv = rv != 0 ? rv : use_source(f);
-        if (rv != AGAIN) {
+        if (rv != AGAIN || (rv = show_held(f)) != 0) {
             return rv;
         }
         const bool has_advanced = f->at.index + f->rejections.n != before;
@@ -635,9 +664,10 @@ int rguard__archive_fetch(const struct rguard_origin *origin, const char *top,
     f->run = (struct rguard_archive_run){
         .top = top, .how = how, .archive.observer = how.observer, .rejections = &f->rejections};
     f->keeper.origin = origin;
+    f->keeper.patience_ms = patience_ms;
     f->follows = follows;
     f->lock = -1;
-    int rv = fetch(f, patience_ms);
+    int rv = fetch(f);
     rv = rv != 0 ? rv : finish(f, info);
     if (rv != 0) {
         rguard__archive_note(a, "%s", a->why);

@@ -32,6 +32,7 @@ struct live
     /* The contact @seen counts once the entries up to @seen_last are committed. The last that has is @reached. */
     struct rguard_contact seen, reached;
     uint64_t seen_last;
+    uint64_t marked; /* The node's commit mark was last seen at this index. */
 };
 
 static int copy_entry(const struct rguard_wal_record *from, struct rguard_wal_record *to)
@@ -157,6 +158,11 @@ static int live_advance(struct rguard_source *s, uint64_t index)
     if (rv != 0) {
         return fail(s, rv);
     }
+    /* A directory that was put back writes where the tail no longer looks. */
+    if (mark.index < l->marked) {
+        return fail(s, -ESTALE);
+    }
+    l->marked = mark.index;
     s->last = l->before.index + l->n;
     /* The mark names only an entry that was stored before, so the tail has missed a batch. */
     if (mark.index > s->committed && live_term(s, mark.index) != mark.term) {

@@ -7,6 +7,8 @@ import pty
 import random
 import re
 import signal
+import socket
+import struct
 import subprocess
 import time
 from pathlib import Path
@@ -16,6 +18,7 @@ from account import AccountTest
 from cluster import (BIN, TREE, ClusterTest, KvCluster, MainNode, Node, RaftCluster, in_threads, lengthy, member_list,
                      run, until)
 from test_links import ALONE, LinksTest, Tables
+from test_old_peer import crc32c
 
 SHORT_PERIODS = "raftlog/backup.period=return"
 
@@ -25,9 +28,9 @@ class Follower(Node):
         super().__init__(0, f"{folder}.log")
         self.test, self.source, self.folder = test, source, folder
 
-    def start(self, flags="", failpoints=""):
+    def start(self, flags="", failpoints="", **env):
         self.spawn([BIN / "rguard-backup", "archive", self.source, self.folder, "--follow", *flags.split()],
-                   {"RGUARD_FAILPOINTS": failpoints})
+                   {"RGUARD_FAILPOINTS": failpoints, **env})
         self.test.addCleanup(self.process.wait)
         self.test.addCleanup(self.process.kill)
         return self
@@ -73,7 +76,8 @@ class Saving(Tally):
         self.shell(f"rguard-backup archive {last.address} {leader.address} archive --key-file key")
         self.assertEqual([self.restored(file) for file in ("new", "old", "archive")], ["7"] * 3)
         for flags in "", "--key-file wrong":
-            self.shell(f"rguard-backup save {leader.address} stolen --timeout 1 {flags}", 1, "their --key-file")
+            self.shell(f"timeout 20 rguard-backup save {leader.address} stolen {flags}", 1, "their --key-file")
+        self.shell(f"rguard-backup save {leader.address} stolen --key-file key --group 1 --timeout 1", 1, "no groups$")
         # It still takes itself for the leader.
         follower.kill(), last.kill()
         self.shell(f"rguard-backup save {leader.address} stale --key-file key --timeout 1", 1)
@@ -119,6 +123,7 @@ class Saving(Tally):
         self.assertEqual(subprocess.run([BIN / "rguard-backup", "save", node.address, "-"], stdout=ends[1],
                                         stderr=subprocess.DEVNULL).returncode, 64)
 
+    @lengthy
     def test_bad_usage_changes_nothing(self):
         at = MainNode(self).address
         for words in (f"save {at} f --stopped", f"save {at} {at}", f"save {at} d f", "save d d f", "save d f --follow",
@@ -126,9 +131,33 @@ class Saving(Tally):
                       f"save {at} f --cert c", f"save {at} f --timeout 0", "check - -", "save - f",
                       f"archive {at} f --follow --json", "restore d - --id 1 --peers 1=127.0.0.1:1"):
             self.shell(f"rguard-backup {words}; code=$?; [ ! -e f ] && exit $code", 64)
-        self.shell(f"rguard-backup archive {at} f --follow --timeout 1", 1, "refused")
+        self.shell(f"rguard-backup archive {at} f --follow --timeout 1", 1, "refused; give the peer port")
         self.assertFalse(Path("f").exists())
 
+    def test_a_caller_that_reads_nothing_costs_no_memory(self):
+        def frame(kind, body):
+            head, rest = struct.pack("<4sHHI", b"RGF1", 1, kind, len(body)), bytes(24) + body
+            return head + struct.pack("<I", crc32c(head + rest)) + rest
+        node = self.alone()
+        before, asks = node.kib("VmHWM"), 1000 * frame(62, struct.pack("<I116x", 1))
+        with socket.create_connection(node.address.split(":"), 30) as sock, self.assertRaises(ConnectionError):
+            sock.sendall(frame(32, struct.pack("<II24x8s4xI28x", 0, 4, b"RGSTATUS", 9)))
+            while True:
+                sock.sendall(asks)
+                self.assertLess(node.kib("VmHWM") - before, 32 << 10)
+        self.shell(f"rguard-backup save {node.address} file")
+
+    @lengthy
+    def test_a_cluster_that_is_slow_to_answer(self):
+        cluster = RaftCluster(self, size=1).found()
+        node, = cluster.nodes
+        cluster.write()
+        cluster.change("snapshot")
+        self.arm(node, "raftlog/accept", "sleep(300)")
+        self.shell(f"rguard-backup archive {node.address} archive")
+        self.shell("rguard-backup check archive")
+
+    @lengthy
     def test_a_node_of_the_last_release_says_what_to_do(self):
         node = KvCluster(self, version="0.9", size=1).found().leader()
         self.shell(f"rguard-backup save {node.address} file", 1, r"release 0\.9.*Upgrade it, or back up its directory")
@@ -136,6 +165,7 @@ class Saving(Tally):
 
 
 class Following(Tally):
+    @lengthy
     def test_the_files_do_not_grow_with_the_rounds(self):
         node = self.alone()
         followers = Follower(self, node.address, "a").start(), Follower(self, node.dir, "b").start()
@@ -147,6 +177,7 @@ class Following(Tally):
             self.assertEqual(self.restored(follower.folder), total)
             self.assertLessEqual(len(follower.files("log-*")), 2)  # A period may have ended.
 
+    @lengthy
     def test_it_goes_on_without_writes_and_through_a_restart(self):
         node = self.alone()
         followers = Follower(self, node.address, "a").start(), Follower(self, node.dir, "b").start()
@@ -158,6 +189,7 @@ class Following(Tally):
         for follower in followers:
             follower.gets("command \\x02")
 
+    @lengthy
     def test_a_torn_round_is_left_out_and_damage_is_reported(self):
         node = self.alone()
         follower = Follower(self, node.address).start()
@@ -177,6 +209,33 @@ class Following(Tally):
         self.shell(f"cp -a archive copy; rguard-backup archive {node.dir} archive; cp -a archive/. copy")
         self.assertEqual((follower.files("*-open"), self.restored("archive"), self.restored("copy")), ([], "18", "18"))
 
+    def test_a_damaged_piece_is_fetched_anew(self):
+        node = self.alone()
+        follower = Follower(self, node.address).start(failpoints="raftlog/backup.piece=return")
+        until(lambda: follower.files("log-*[0-9]"))[0].write_bytes(bytes(999))
+        until(lambda: node.send("0") and follower.files("*.damaged"), "the damage to be found")
+        self.assertEqual(node.send("2"), "7")
+        follower.gets("command \\x02")
+        follower.gets("command \\x05")
+        follower.kill()
+        self.assertEqual(self.restored("archive"), "7")
+
+    def test_a_directory_that_was_put_back_is_not_current(self):
+        node = self.alone()
+        node.stop()
+        self.shell(f"cp -a {node.dir} earlier")
+        node.start()
+        self.assertEqual([node.send("1") for _ in range(9)][-1], "14")
+        self.assertEqual(node.send("2"), "16")
+        follower = Follower(self, node.dir).start()
+        follower.gets("command \\x02")
+        until(follower.date)
+        with follower.frozen():
+            node.stop()
+            self.shell(f"rm -r {node.dir}; mv earlier {node.dir}")
+            self.assertEqual(node.start().send("3"), "8")
+        until(lambda: re.search("is behind|does not have the history", follower.log.read_text()), "a complaint")
+
     def test_a_full_disk_ends_it_and_costs_nothing(self):
         node = self.alone()
         follower = Follower(self, node.address).start()
@@ -186,6 +245,7 @@ class Following(Tally):
         self.assertEqual((follower.process.wait(30), self.restored("archive")), (1, "5"))
         follower.start().gets("command \\x02")
 
+    @lengthy
     def test_the_shipped_commands_follow(self):
         self.expect(0, "^", "example-tally keygen key")
         node = self.alone("--key-file key")
@@ -231,6 +291,7 @@ class SlowSnapshots(LinksTest):
         self.renew(self.node)
         self.renew(self.node)
 
+    @lengthy
     def test_the_log_is_fetched_meanwhile(self):
         def fetched():
             return sum(file.stat().st_size for file in follower.files("log-*"))
@@ -248,6 +309,21 @@ class SlowSnapshots(LinksTest):
         self.assertTrue(listed[0] <= first + 1 and listed[-1] >= first + 8)
         self.assertNotIn("compacted", follower.log.read_text())
 
+    def test_the_log_is_shown_if_the_cluster_ends_while_its_snapshot_is_stored(self):
+        node = self.filled().start("links_alone")
+        self.write([node], 1, "+last")
+        # The first change makes the folder. All others are of the snapshot, and the node is needed up to the last.
+        follower = Follower(self, node.peers).start(failpoints="raftlog/backup.name=13*off->1*pause",
+                                                    RGUARD_FAILPOINTS_SOCK="tool.sock")
+        until(lambda: follower.files("snapshot-*.part-*") and follower.files("log-*.part-*"), "both drafts")
+        self.tool("rguard-fp -s tool.sock wait raftlog/backup.name --paused 1 --timeout 30s")
+        until(lambda: b"+last" in follower.files("log-*")[0].read_bytes(), "the last write")
+        node.kill()
+        until(lambda: "trying again" in follower.log.read_text())
+        self.tool("rguard-fp -s tool.sock set raftlog/backup.name off")
+        follower.gets("+last")
+
+    @lengthy
     def test_one_gap_is_told_and_two_in_a_row_are_a_failure(self):
         follower = self.begin()
         # Until it writes the tail, it may hold a snapshot, which the node then keeps.
@@ -418,6 +494,7 @@ class InMemory(AccountTest):
         self.assertEqual(self.check(), self.cluster.leader().balance())
 
 
+@lengthy
 class OnRocksDB(InMemory):
     store = "rocksdb"
 

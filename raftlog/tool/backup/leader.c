@@ -45,10 +45,29 @@ static int choose_cluster(const struct bk_cluster *c, uint64_t *id, struct rguar
                                             *id, other);
 }
 
-/* Explains why no node has answered as the leader. */
-static int fail_without_leader(const struct st_survey *survey, struct rguard_source *s)
+static bool has_replied(const struct st_node *node)
 {
+    return node->id != 0;
+}
+
+static const char *advice_for(const struct st_node *node)
+{
+    /* A node that has replied has given its own reason. */
+    if (has_replied(node)) {
+        return "";
+    }
+    return node->outcome == ST_DOWN || node->outcome == ST_SILENT
+               ? "; give the peer port of a member that runs, or back up a directory"
+               : "; give the members' peer ports, and their --key-file or certificates";
+}
+
+/* Explains why no node has answered as the leader. */
+static int fail_without_leader(const struct bk_cluster *c, struct rguard_source *s)
+{
+    const struct st_survey *survey = &c->survey;
     const struct st_node *worst = survey->nodes;
+    /* Credentials that no node has ever taken are not worth a wait. */
+    bool is_hopeless = c->id == 0;
     char address[RGUARD_MAX_ADDRESS], why[512];
     FOR_EACH_ANSWER(node, survey)
     {
@@ -62,13 +81,12 @@ static int fail_without_leader(const struct st_survey *survey, struct rguard_sou
     }
     for (const struct st_node *node = survey->nodes; node < survey->nodes + survey->n; node++) {
         worst = node->outcome > worst->outcome ? node : worst;
+        is_hopeless &= node->outcome == ST_REFUSED && !has_replied(node);
     }
     rguard__escape(address, sizeof address, worst->address);
     rguard__escape(why, sizeof why, worst->why);
-    const bool is_refused = worst->outcome == ST_REFUSED || worst->outcome == ST_HUNG_UP;
-    return rguard__source_fail(
-        s, RGUARD_EREFUSED, "%s: %s%s", address, why,
-        is_refused ? "; give the members' peer ports, and their --key-file or certificates" : "");
+    return rguard__source_fail(s, is_hopeless ? -EINVAL : RGUARD_EREFUSED, "%s: %s%s", address, why,
+                               advice_for(worst));
 }
 
 static void find_neighbour(const struct st_survey *survey, struct bk_leader *out)
@@ -101,7 +119,7 @@ static int find(struct bk_cluster *c, struct bk_leader *out, struct rguard_sourc
         leader = leads && (leader == NULL || node->reply.term > leader->reply.term) ? node : leader;
     }
     if (leader == NULL) {
-        return fail_without_leader(&c->survey, s);
+        return fail_without_leader(c, s);
     }
     strcpy(out->address, leader->address);
     out->id = leader->id;
