@@ -77,7 +77,6 @@ class Saving(Tally):
         self.assertEqual([self.restored(file) for file in ("new", "old", "archive")], ["7"] * 3)
         for flags in "", "--key-file wrong":
             self.shell(f"timeout 20 rguard-backup save {leader.address} stolen {flags}", 1, "their --key-file")
-        self.shell(f"rguard-backup save {leader.address} stolen --key-file key --group 1 --timeout 1", 1, "no groups$")
         # It still takes itself for the leader.
         follower.kill(), last.kill()
         self.shell(f"rguard-backup save {leader.address} stale --key-file key --timeout 1", 1)
@@ -132,6 +131,7 @@ class Saving(Tally):
                       f"archive {at} f --follow --json", "restore d - --id 1 --peers 1=127.0.0.1:1"):
             self.shell(f"rguard-backup {words}; code=$?; [ ! -e f ] && exit $code", 64)
         self.shell(f"rguard-backup archive {at} f --follow --timeout 1", 1, "refused; give the peer port")
+        self.shell(f"rguard-backup save {self.alone().address} f --group 1 --timeout 1", 1, "no groups$")
         self.assertFalse(Path("f").exists())
 
     def test_a_caller_that_reads_nothing_costs_no_memory(self):
@@ -220,6 +220,7 @@ class Following(Tally):
         follower.kill()
         self.assertEqual(self.restored("archive"), "7")
 
+    @lengthy
     def test_a_directory_that_was_put_back_is_not_current(self):
         node = self.alone()
         node.stop()
@@ -260,6 +261,7 @@ class Following(Tally):
             self.addCleanup(follower.kill)
             follower.gets("command \\x05")
 
+    @lengthy
     def test_another_cluster_at_the_address_ends_it_and_costs_nothing(self):
         node = self.alone()
         follower = Follower(self, node.address).start()
@@ -352,6 +354,7 @@ class Linked(LinksTest):
         self.tool(f"rguard-backup restore {source} {node.home}/data --id 1 --peers 1={node.peers}")
         self.is_whole(node.start("links_alone"), self.count)
 
+    @lengthy
     def test_tables_travel_once_also_from_a_group(self):
         for words, flags in ("", ""), ("host", "--group 1"):
             node = self.filled(f"{ALONE} {words}").start(f"{ALONE} {words}")
