@@ -46,6 +46,10 @@ class Timer(ClusterTest):
         self.assertEqual(self.restored(f"'the backups' --to-index {last - 1}"), "3")
         self.assertEqual(self.restored(old), "1")
         self.assertEqual(self.restored(f"{old} 'the backups'"), "7")
+        # Entries stay in the tail until the node's directory shows that they are committed.
+        until(lambda: self.timer(node) and any(Path("the backups").glob("cluster-*/log-*")), "a complete log file")
+        node.send("8")
+        self.timer(node)
         self.shell("truncate -s -1 'the backups'/cluster-*/tail; rguard-backup check 'the backups'", 1,
                    r"(?s)(?=.*tail: damaged)(?=.*may be from 1 to)")
         self.shell("cd 'the backups'/cluster-*; mv tail tail.1.damaged; rguard-backup check .", 0, "may lack entries")
