@@ -101,7 +101,8 @@ RGUARD_API int rguard_submit_versioned_async(rguard_service *svc, uint64_t versi
 typedef int (*rguard_query_cb)(void *user, const void *query, size_t len);
 
 /* Makes a linearizable read: runs @body once this member has applied every command that was
- * acknowledged before the call, on any member, and waits for that. Nothing is written to a disk.
+ * acknowledged before the call, on any member, and waits for that. Nothing is written to a disk,
+ * except that RGUARD_ENGINE_TIME costs up to one entry for each heartbeat, and fails with -ENOSPC without room for it.
  *
  * With RGUARD_ENGINE_CONCURRENT_QUERIES, @body runs on the calling thread, while entries are applied. The call returns
  * once all that @body may have seen can be shown. If it cannot, @body RUNS AGAIN, and must replace its first answer. So

@@ -2,7 +2,7 @@
 /* Encodes the messages of backup.h, in little endian:
  *
  *     request   {wish u32, len u32, group u64, at u64, name padded with zeros}; later releases may append fields
- *     head      {status i32, n u32, cluster, base, committed, its term, term, contested, has_doubts, size, 0: u64 each} */
+ *     head      {status i32, n u32, cluster, base, committed, its term, term, contested, has_doubts, size, reading: u64 each} */
 #include "raftlog/net/backup.h"
 
 #include "wal/disk/data_dir.h"
@@ -61,7 +61,7 @@ void rguard__backup_head_encode(const struct rguard_backup_reply *r,
 {
     const uint64_t words[] = {r->cluster,        r->base, r->committed,
                               r->committed_term, r->term, r->contested,
-                              r->has_doubts,     r->size, 0};
+                              r->has_doubts,     r->size, r->reading};
     static_assert(8 + sizeof words == RGUARD_BACKUP_HEAD_BYTES);
     uint8_t *p = rguard__put32(rguard__put32(bytes, (uint32_t)r->status), r->n);
     for (size_t i = 0; i < sizeof words / sizeof words[0]; i++) {
@@ -84,6 +84,7 @@ bool rguard__backup_reply_decode(const uint8_t *bytes, size_t len, struct rguard
                                         .contested = rguard__get64(bytes + 48),
                                         .has_doubts = rguard__get64(bytes + 56) != 0,
                                         .size = rguard__get64(bytes + 64),
+                                        .reading = rguard__get64(bytes + 72),
                                         .rows = bytes + RGUARD_BACKUP_HEAD_BYTES};
     const size_t rows = (size_t)out->n * RGUARD_BACKUP_ROW_BYTES;
     if (out->n > RGUARD_BACKUP_ROWS || rows > len - RGUARD_BACKUP_HEAD_BYTES) {

@@ -79,6 +79,7 @@ static void answer(struct rguard_backup_call *call, int status)
                                       {call->data, r->len},
                                       {table, has_table ? rguard__mitigations_seal(table) : 0}};
         r->cluster = node->member.cluster;
+        r->reading = rguard__reading_pack(rguard__reading_of(call->rep));
         rguard__backup_head_encode(r, head);
         node->net->backup_reply(node->channel, call->caller, parts, 4);
     } else {

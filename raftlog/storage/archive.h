@@ -70,6 +70,7 @@ struct rguard_archive
     /* This is the tail if it has that entry or follows it. Otherwise it is stale or premature, and this is NULL. */
     struct rguard_archive_file *tail;
     struct rguard__mitigations mitigations; /* These are the tail's, whether it joins or not. */
+    struct rguard_reading reading;          /* So is this. */
     size_t n_set_aside;                     /* So many files have RGUARD_SUFFIX_DAMAGED. */
     char why[2 * PATH_MAX];                 /* This explains the last error. */
 };

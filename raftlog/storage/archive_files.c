@@ -270,6 +270,7 @@ static void load_file(struct rguard_archive *a, struct rguard_archive_file *f)
     }
     if (f->kind == RGUARD_ARCHIVE_TAIL) {
         a->mitigations = b.mitigations;
+        a->reading = b.reading;
         a->tail = f->error == 0 && joins(a, f, l.joint_term) ? f : NULL;
         /* The rejections of any other tail may have been replaced. */
         a->rejections.n = a->tail != NULL ? a->rejections.n : before;
@@ -336,6 +337,7 @@ int rguard__archive_load(struct rguard_archive *a)
     a->cluster = a->committed.index = a->committed.term = 0;
     a->tail = NULL;
     a->mitigations.n = 0;
+    a->reading = (struct rguard_reading){};
     int rv = add_file(a, &empty);
     rv = rv != 0 ? rv : rguard__each_name(a->path, "@(snapshot-|log-|tail)*", add_name, a);
     if (rv != 0) {

@@ -220,6 +220,7 @@ static int read_part(struct reading *r, struct rguard_archive_file *base, uint64
     r->end = end;
     r->whole->info = info_of(a, base, end);
     r->whole->mitigations = a->mitigations;
+    r->whole->reading = a->reading;
     r->whole->total = r->whole->crc = 0;
     /* The first piece stands for the empty state. */
     int rv = base->last != 0 ? read_file(r, base) : 0;

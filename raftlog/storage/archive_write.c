@@ -93,6 +93,7 @@ int rguard__archive_write_log(const struct rguard_archive_writer *w, enum rguard
     c.out.is_piece = true;
     if (kind == RGUARD_ARCHIVE_TAIL) {
         c.out.mitigations = w->from->mitigations;
+        c.out.reading = w->from->reading;
     }
     c.out.total = rguard__source_bytes(w->from, &c.out.info);
     const struct rguard_backup_filler filler = {fill, &c, kind == RGUARD_ARCHIVE_TAIL};

@@ -199,6 +199,7 @@ static int copy_all(void *saving, FILE *file)
                               .is_cut_off = s->is_cut_off,
                               .is_unconfirmed = s->is_unconfirmed,
                               .mitigations = s->from.mitigations,
+                              .reading = s->from.reading,
                               .verb = "saved",
                               .total = rguard__source_bytes(&s->from, &s->info),
                               .file = file,

@@ -4,6 +4,7 @@
 #define RGUARD_RAFTLOG_BACKUP_FILE_H
 
 #include "guard/mitigation/mitigations.h"
+#include "raftlog/node/reading.h"
 #include "raftlog/storage/snapshot.h"
 
 #include <raftguard/backup.h>
@@ -114,6 +115,7 @@ struct rguard_backup
     bool is_followed; /* True if the run that has written them went on. */
     struct rguard_round round;
     struct rguard__mitigations mitigations; /* These are the node's. A zeroed table has none. */
+    struct rguard_reading reading;
     /* These files of the snapshot lie beside the file, or this is NULL. A reading sets it only for its sink. */
     const struct rguard_links *links;
     uint64_t linked_bytes; /* So many bytes at the end of the snapshot's data are in such files. */

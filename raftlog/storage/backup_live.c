@@ -170,7 +170,7 @@ static int live_advance(struct rguard_source *s, uint64_t index)
     }
     s->committed = MAX(s->committed, mark.index);
     take_contact(l, contact);
-    rguard__source_find_mitigations(s);
+    rguard__source_find_notes(s);
     return 0;
 }
 

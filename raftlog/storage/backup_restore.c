@@ -18,6 +18,7 @@
  * Invariant: the file `restoring` exists before any other, and until all others are durable. No
  * node starts while it exists. */
 #include "guard/support/testing.h"
+#include "raftlog/apply/stamp.h"
 #include "raftlog/node/address.h"
 #include "raftlog/node/peer_list.h"
 #include "raftlog/node/restore_mark.h"
@@ -57,6 +58,7 @@ struct restore
     struct rguard_snapshot_writer writer;
     size_t queued;                  /* This many appended bytes wait for a flush. */
     uint64_t last_index, last_term; /* This entry was restored last. */
+    bool has_time_tag;              /* True if a restored command may have a time. */
 };
 
 bool rguard__half_restored(const char *dir)
@@ -169,6 +171,9 @@ static int take_entry(void *user, const struct rguard_wal_record *entry)
         return 0;
     }
     const bool stays = entry->type == RAFT_COMMAND || rejected != 0;
+    const struct raft_buffer buf = {(void *)(uintptr_t)entry->data, entry->len};
+    r->has_time_tag |=
+        entry->type == RAFT_COMMAND && rguard__has_time_tag(rguard__command_bytes(&buf));
     int rv = 0;
     while (rv == 0 && r->last_index < entry->index - stays) {
         rv = append_barrier(r, entry->term);
@@ -292,6 +297,21 @@ static int store_mitigations(const struct restore *r)
     return rguard__disk_write_file(r->disk, RGUARD_FILE_MITIGATIONS, &bytes, 1);
 }
 
+static int store_reading(const struct restore *r)
+{
+    struct rguard_node node = {.disk = r->disk};
+    const struct rguard_reading reading = r->backup.reading;
+    int rv = 0;
+    /* A restore to a moment before the first stamp may be meant for the program of that time. */
+    if (reading.timed != 0 && (r->to->last_index == 0 || r->has_time_tag)) {
+        rv = rguard__marker_make(&node, RGUARD_MARKER_TIMED, reading.timed);
+    }
+    if (rv == 0 && reading.untimed != 0) {
+        rv = rguard__marker_make(&node, RGUARD_MARKER_UNTIMED, reading.untimed);
+    }
+    return rv;
+}
+
 static int make_directory(struct restore *r, char *errmsg, size_t cap)
 {
     const char *dir = r->to->dir;
@@ -304,6 +324,9 @@ static int make_directory(struct restore *r, char *errmsg, size_t cap)
     rv = fill(r);
     if (rv == 0) {
         rv = store_mitigations(r);
+    }
+    if (rv == 0) {
+        rv = store_reading(r);
     }
     if (rv == 0) {
         rv = r->disk->ops->unlink(r->disk, RGUARD_FILE_RESTORING);

@@ -190,6 +190,7 @@ static void describe(struct rguard_series *s)
     whole->is_cut_off = last->is_cut_off;
     whole->is_unconfirmed = first->is_unconfirmed;
     whole->mitigations = last->mitigations;
+    whole->reading = last->reading;
     whole->form = first->form;
     whole->recorded = first->recorded;
     whole->crc = first->crc;

@@ -131,11 +131,13 @@ static void find_contested(struct rguard_source *s)
 }
 
 /* A table that cannot be read is left out, as the node would leave it. */
-void rguard__source_find_mitigations(struct rguard_source *s)
+void rguard__source_find_notes(struct rguard_source *s)
 {
     struct rguard_disk *folder;
     void *bytes;
     size_t len;
+    s->reading = (struct rguard_reading){rguard__marker_in(s->dir, RGUARD_MARKER_TIMED),
+                                         rguard__marker_in(s->dir, RGUARD_MARKER_UNTIMED)};
     if (rguard__disk_folder(s->dir, &folder) != 0) {
         return;
     }
@@ -181,7 +183,7 @@ int rguard__source_open(struct rguard_source *s, const char *dir, char *errmsg, 
     s->last = report.last_index;
     find_committed(s);
     find_contested(s);
-    rguard__source_find_mitigations(s);
+    rguard__source_find_notes(s);
     rv = find_rejections(s);
     return rv == 0 ? 0 : rguard__fail(errmsg, cap, rv, "%s: %s", dir, rguard_strerror(rv));
 }

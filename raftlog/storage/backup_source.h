@@ -48,6 +48,7 @@ struct rguard_source
     uint64_t contested;
     struct rguard_rejection_list rejections;
     struct rguard__mitigations mitigations;
+    struct rguard_reading reading;
 
     /* The remaining fields are zero in a source without operations. */
     const struct rguard_source_ops *ops;
@@ -102,8 +103,8 @@ int rguard__source_open_patiently(struct rguard_source *s, const char *dir, char
 /* Implements rguard_origin.open for the directory with the path @dir. */
 int rguard__source_follow(void *dir, struct rguard_source *s);
 void rguard__source_close(struct rguard_source *s);
-/* Reads s->mitigations from the directory. */
-void rguard__source_find_mitigations(struct rguard_source *s);
+/* Reads s->mitigations and s->reading from the directory. */
+void rguard__source_find_notes(struct rguard_source *s);
 
 /* Records that an operation of @s has failed with @rv, and returns that. */
 __attribute__((format(printf, 3, 4))) int rguard__source_fail(struct rguard_source *s, int rv,

@@ -229,8 +229,8 @@ static const struct rguard_trouble rows[] = {
     {"old_engine", LASTS, CRITICAL, "The member's engine is too old for its log or for a snapshot.",
      "Restart the member with the newer engine; its log is intact."},
     {"withholds", LASTS, WARNING,
-     "The leader holds data back from a member that is too old for it.",
-     "Restart that member with the newer engine; it then catches up."},
+     "The leader holds data back from a member that is too old for it, or would misread it.",
+     "Restart that member with the leader's engine; it then catches up."},
     {"snapshot_fails", LASTS, WARNING, "The member's last snapshot has failed.",
      "Fix the engine if the error is its own. Otherwise check the space, the owner and the mode "
      "of {dir}. Until a snapshot is stored, the log grows." AFTER_A_BUG},

@@ -223,8 +223,8 @@ TEST(a_plain_proposal_is_raised_to_the_stamp_version)
     cluster_commit(&c, 1, 1);
     write_new_command();
     cluster_commit(&c, 3, 1);
-    assert_int_equal(untimed, 1);
-    assert_int_equal(timed, 4);
+    assert_int_equal(untimed, 0);
+    assert_int_equal(timed, 5);
     assert_int_equal(rguard_command_time_ms(), 0);
     cluster_destroy(&c);
 }

@@ -3,6 +3,7 @@
 import binascii
 import os
 import shutil
+import time
 
 from cluster import NO_WATCHDOG, KvNode, RaftCluster, TypedClusterTest, until
 
@@ -177,6 +178,21 @@ class Cluster(TypedClusterTest):
         self.assertEqual(self.lead(self.nodes[first.id % 3]).all("GET k", "SET w 1")[0], "$-1")
         self.lead(first)
         self.assertEqual(client.exec("INCR w"), "*-1")
+
+    def test_a_time_that_is_ahead_stays_and_moves_the_deadlines_of_clients(self):
+        first = self.cluster()
+        client = self.connect(first)
+        self.arm(first, "kv/clock", "return")
+        until(lambda: client("SET old 1 EX 900") == "+OK")
+        client, end = self.lead(self.nodes[first.id % 3]), int(time.time()) + 600
+        self.assertAlmostEqual(client("TTL old"), 850, delta=50)
+        self.assertAlmostEqual(int(client("TIME")[0]), time.time(), delta=50)
+        client.all(f"SET a 1 EXAT {end}", "MSET b 1 c 1 d 1", f"GETEX b PXAT {end}000", f"EXPIREAT c {end} NX")
+        client.exec(f"PEXPIREAT d {end}000")
+        for key in "abcd":
+            self.assertAlmostEqual(client(f"TTL {key}"), 560, delta=50)
+            self.assertAlmostEqual(client(f"EXPIRETIME {key}"), end, delta=1)
+        self.assertEqual(client.all(f"EXPIREAT a {end - 700}", "GET a"), [1, "$-1"])
 
     def test_deadlines_come_with_a_snapshot_and_are_swept(self):
         # The switch is "kv_sweep".

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,6 +14,9 @@ HAS_HEAP = "TSAN_OPTIONS" not in os.environ
 HEAP = {"LD_PRELOAD": str(BIN.parent / "librguard-heap.so")} if HAS_HEAP else {}
 EMPTY, PILL, VERSIONED, PILLS, SWITCHES, SPOILS, READS, FRAGILE, OTHER_PILL = range(0, -9, -1)
 LARGE = 1000000
+HEARTBEAT_MS = 20
+# As the 8 bytes of a command, this amount looks like a time.
+LOOKS_TIMED = 1 << 40 | 0xbc1f5
 TIME = {"TIME": "1"}
 BYTES = {"STAMP_BYTES": "16"}
 LATER = {"VERSION": "2", "STAMP_VERSION": "2"}
@@ -135,11 +139,14 @@ class Time(StampTest):
         self.assertEqual({node.state("untimed") for node in nodes}, {untimed})
 
     def test_a_new_leader_finds_in_its_log_that_stamps_have_begun(self):
-        """The leader dies before the others know that the entry is committed (the switch "stamps_in_log")."""
-        self.cluster = RaftCluster(self, kind=Stamped)
-        first, *others = self.cluster.nodes
-        self.cluster.start(first, **TIME, **LATER, DIES="1")
-        self.cluster.found(**TIME, **LATER).lead(first)
+        """The leader dies before the others know that the entry is committed."""
+        first, *others = self.found(3)
+        first.write(1)
+        self.cluster.kill()
+        for node in first, *others:
+            self.cluster.start(node, **TIME, **LATER, **({"DIES": "1"} if node is first else {}))
+        self.cluster.settle().lead(first)
+        until(lambda: "no_time" in first.troubles(), "the step to be named")
         self.assertEqual([node.write(1) for node in self.cluster.nodes], [0, 0, 0])
         with contextlib.suppress(ConnectionError):
             first.send(VERSIONED)
@@ -154,6 +161,19 @@ class Time(StampTest):
         self.cluster.start(node, **TIME)
         self.assertTrue(self.has_right_time(node))
         self.assertEqual((node.send("?"), node.state("untimed"), node.state("empty")), ("6", 2, 1))
+
+    def test_a_new_cluster_has_a_time_whatever_its_stamp_version(self):
+        self.assertTrue(all(self.has_right_time(node) for node in self.found(3, **TIME, **LATER)))
+
+    def test_a_query_has_a_recent_time_and_a_flood_of_them_costs_few_entries(self):
+        for node in self.found(3, **TIME)[:2]:
+            node.write(1)
+            began, idle = now_ms(), node.state("idle")
+            while now_ms() < began + 600:
+                sent = now_ms()
+                until(lambda node=node: node.send("?").isdigit(), "a query")
+                self.assertGreater(node.state("highest_ms"), sent - 5 * HEARTBEAT_MS)
+            self.assertLessEqual(node.state("idle") - idle, (now_ms() - began) / HEARTBEAT_MS + 2)
 
     def test_the_time_counts_against_the_size_of_an_entry(self):
         node, = self.found(1, **TIME, ENTRY_BYTES="1000")
@@ -180,7 +200,96 @@ class Time(StampTest):
             self.shell(f"{settings} {BIN}/{Stamped(self).line('')}", 1, said)
 
 
+class Reading(StampTest):
+    def refuses(self, node, settings, said):
+        self.shell(f"{settings} {BIN}/{node.line('').replace('example-tally', 'stamped-program')}", 1, said)
+
+    def test_no_stamp_is_written_before_all_members_have_the_same_settings(self):
+        def holds(off):
+            nodes = self.found(3, off)
+            nodes[0].write(1)
+            for node in nodes:
+                node.stop()
+                self.cluster.start(node, **TIME)
+                self.cluster.settle().lead(node)
+                is_right = self.has_right_time(node) if node is nodes[-1] else node.write(1) == 0
+                if not is_right:
+                    break
+                self.assertEqual("no_time" in node.troubles(), node is not nodes[-1])
+            self.cluster.kill()
+            return is_right
+        self.only_with("same_reading", holds)
+
+    def test_a_member_with_other_settings_gets_no_stamp(self):
+        leader, _, other = self.found(3, **TIME)
+        leader.write(5)
+        other.kill()
+        shutil.rmtree(other.dir)
+        self.cluster.start(other)
+        until(lambda: "withholds" in leader.troubles(), "the leader's word")
+        self.assertEqual(other.state("untimed"), 0)
+        other.kill()
+        self.cluster.start(other, **TIME)
+        until(lambda: other.send("?") == "5", "the sum")
+
+    def test_a_start_that_would_miss_the_times_is_refused_and_so_is_one_on_a_backup(self):
+        node, = self.found(1)
+        node.write(5)
+        untimed = int(node.metrics()["last_index"])
+        node.kill()
+        self.cluster.start(node, **TIME, **LATER)
+        node.write(VERSIONED)
+        node.write(2)
+        self.shell(f"rguard-backup save {node.dir} one; rguard-backup save {node.address} two; "
+                   f"rguard-backup archive {node.address} three")
+        node.kill()
+        for backup in "", "one", "two", "three":
+            if backup:
+                shutil.rmtree(node.dir)
+                self.shell(f"rguard-backup restore {backup} {node.dir} --id 1 --peers 1={node.address}")
+            for settings in "VERSION=2", "TIME=1 VERSION=2", "TIME=1 VERSION=3 STAMP_VERSION=3":
+                self.refuses(node, settings, "have a time; the data is intact; .* stamp_version = 2 again")
+        self.cluster.start(node, **TIME, **LATER)
+        until(lambda: node.send("?") == "7", "the sum")
+        node.kill()
+        shutil.rmtree(node.dir)
+        self.shell(f"rguard-backup restore one {node.dir} --id 1 --peers 1={node.address} --to-index {untimed}")
+        self.cluster.start(node)
+        until(lambda: node.send("?") == "5", "the sum before the upgrade")
+
+    def test_a_start_that_would_take_a_commands_bytes_for_a_time_is_refused(self):
+        node = MainNode(self).start()
+        self.assertEqual(node.send(LOOKS_TIMED), str(LOOKS_TIMED))
+        node.kill()
+        self.refuses(node, "TIME=1", "would be misread .* to at least 1")
+
+
 class Clocks(StampTest):
+    def test_the_time_goes_on_while_all_clocks_are_wrong_and_members_restart(self):
+        def holds(off):
+            nodes = self.found(3, off, **TIME)
+            for node in nodes:
+                self.assertTrue(self.has_right_time(node))
+                self.arm(node, "raftlog/clock", "return")
+            until(lambda: "time_off" in self.cluster.leader().troubles(), "the trouble")
+            are_right = []
+            for node in nodes[:2]:
+                node.kill()
+                self.cluster.start(node, **TIME, RGUARD_FAILPOINTS="raftlog/clock=return")
+                self.cluster.settle().lead(node)
+                are_right.append(self.has_right_time(node))
+            self.cluster.kill()
+            return all(are_right)
+        self.only_with("clock_goes_on", holds)
+
+    def test_a_time_that_is_ahead_goes_on_after_a_restart(self):
+        node, = self.found(1, **TIME, RGUARD_FAILPOINTS="raftlog/clock=return")
+        first = node.write(1)
+        node.kill()
+        self.cluster.start(node, **TIME)
+        until(lambda: node.state("highest_ms") > first + 500, "the time to advance")
+        self.assertIn("time_off", node.troubles())
+
     def test_a_leader_that_starts_with_its_clock_ahead_never_stamps_it(self):
         def holds(off):
             wrong, right, _ = self.found(3, off, **TIME)

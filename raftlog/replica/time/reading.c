@@ -28,10 +28,15 @@ static bool has_stated(const struct rguard_peer_state *c)
 
 /* ---- the record ------------------------------------------------------------------------------ */
 
+struct rguard_reading rguard__reading_of(const rguard_replica *rep)
+{
+    return (struct rguard_reading){rguard__marker(&rep->node, RGUARD_MARKER_TIMED),
+                                   rguard__marker(&rep->node, RGUARD_MARKER_UNTIMED)};
+}
+
 int rguard__reading_check(const rguard_replica *rep, char *errmsg, size_t errmsg_cap)
 {
-    const uint64_t timed = rguard__marker(&rep->node, RGUARD_MARKER_TIMED);
-    const uint64_t untimed = rguard__marker(&rep->node, RGUARD_MARKER_UNTIMED);
+    const uint64_t timed = rguard__reading_of(rep).timed, untimed = rguard__reading_of(rep).untimed;
     if (timed != 0 && timed != own_setting(rep)) {
         return rguard__fail(
             errmsg, errmsg_cap, RGUARD_EREFUSED,

@@ -9,6 +9,7 @@
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/replica/service/outcomes.h"
+#include "raftlog/replica/time/cluster_time.h"
 #include "wal/disk/data_dir.h"
 
 #include <stdlib.h>
@@ -16,6 +17,16 @@
 
 /* This stands for an entry with only a time among the refused commands. No bytes have such a fingerprint. */
 #define TIME_FINGERPRINT 1u
+
+void rguard__keep_cluster_time(rguard_replica *rep)
+{
+    rep->peers.clock.is_kept = true;
+}
+
+int64_t rguard__cluster_time_ms(rguard_replica *rep, int64_t floor_ms)
+{
+    return rguard__has_started(&rep->node) ? rguard__clock_read(&rep->peers, floor_ms) : 0;
+}
 
 static bool leads_with_time(const rguard_replica *rep)
 {

@@ -7,6 +7,7 @@
 #define RGUARD_RAFTLOG_REPLICA_TIME_STAMPS_H
 
 #include "raftlog/apply/stamp.h"
+#include "raftlog/node/reading.h"
 #include "raftlog/node/timeout.h"
 
 /* This struct is what a leader remembers about the time of commands. */
@@ -44,6 +45,8 @@ uint64_t rguard__stamps_await(const rguard_replica *rep);
 
 /* ---- reading.c ------------------------------------------------------------------------------- */
 
+/* Returns the directory's record. */
+struct rguard_reading rguard__reading_of(const rguard_replica *rep);
 /* Returns RGUARD_EREFUSED, with a message, if the engine would read the directory's log differently than it was read. */
 int rguard__reading_check(const rguard_replica *rep, char *errmsg, size_t errmsg_cap);
 /* Records how these @n @entries, which go to the log, are read. */

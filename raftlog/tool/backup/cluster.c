@@ -92,6 +92,7 @@ static int move_window(struct remote *r, uint64_t index, struct rguard_backup_re
     if (!bk_entries_parse(reply, index, r->window, &s->mitigations)) {
         return fail(r, RGUARD_EPROTO, "it has sent a damaged entry");
     }
+    s->reading = rguard__reading_unpack(reply->reading);
     r->before = (struct rguard_log_end){reply->term, index};
     r->n = reply->n;
     return 0;

@@ -91,6 +91,7 @@ static int open_snapshot(struct saving *s)
         (struct rguard_backup){.observer = s->how.observer,
                                .verb = "saved",
                                .mitigations = from->mitigations,
+                               .reading = from->reading,
                                .info = {.cluster = from->member.cluster,
                                         .node = from->node,
                                         .taken_at = from->contact.at,

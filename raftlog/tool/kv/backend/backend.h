@@ -79,10 +79,11 @@ struct kv_backend_ops
     int (*change)(struct kv_backend *b, const struct rguard_change *change, rguard_change_cb cb,
                   void *user, char *errmsg, size_t cap);
     int (*reload_keys)(struct kv_backend *b, char *errmsg, size_t cap);
-    /* These two are rguard_members_change_cause() and rguard_replica_time_ms(). The bare backend
-     * leaves them NULL. */
+    /* These three are rguard_members_change_cause(), rguard_replica_time_ms() and rguard__cluster_time_ms().
+     * The bare backend leaves them NULL. */
     const char *(*change_cause)(struct kv_backend *b);
     int64_t (*time_ms)(struct kv_backend *b);
+    int64_t (*cluster_time_ms)(struct kv_backend *b, int64_t floor_ms);
     /* These two are rguard_register_client() and rguard_propose_once(). The bare backend leaves
      * them NULL. */
     int (*register_client)(struct kv_backend *b, rguard_propose_cb cb, void *user);

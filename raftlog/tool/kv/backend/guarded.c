@@ -9,6 +9,7 @@
  * The rollback policy is REWIND, because both engines declare every write to their arenas. */
 
 #include "backend.h"
+#include "raftlog/replica/time/cluster_time.h"
 #include "raftlog/tool/kv/support/log.h"
 
 #include <errno.h>
@@ -243,6 +244,7 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         free(b);
         return rc;
     }
+    rguard__keep_cluster_time(b->replica);
     b->open = 2;
     uv_timer_init(o->loop, &b->scrub);
     b->scrub.data = b;
@@ -361,6 +363,11 @@ static int64_t guarded_time_ms(struct kv_backend *b)
     return rguard_replica_time_ms(b->replica);
 }
 
+static int64_t guarded_cluster_time_ms(struct kv_backend *b, int64_t floor_ms)
+{
+    return rguard__cluster_time_ms(b->replica, floor_ms);
+}
+
 static int guarded_reload_keys(struct kv_backend *b, char *errmsg, size_t cap)
 {
     return rguard_replica_reload_keys(b->replica, errmsg, cap);
@@ -382,5 +389,6 @@ const struct kv_backend_ops kv_backend_guarded = {
     .change = guarded_change,
     .change_cause = guarded_change_cause,
     .time_ms = guarded_time_ms,
+    .cluster_time_ms = guarded_cluster_time_ms,
     .reload_keys = guarded_reload_keys,
 };

@@ -99,6 +99,8 @@ void kv_ttl(struct kv_run *r)
         resp_integer(&r->out, at.exists ? -1 : -2);
         return;
     }
-    const int64_t ms = at.pair.deadline - (form & KV_AT ? 0 : r->now);
+    /* The reply of an entry is the same on all members, whatever their wall clocks. */
+    const int64_t ahead = r->logged ? 0 : r->workspace->ahead;
+    const int64_t ms = at.pair.deadline - (form & KV_AT ? ahead : r->now);
     resp_integer(&r->out, form & KV_MS ? ms : ms / 1000 + (ms % 1000 >= 500));
 }

@@ -17,10 +17,8 @@
 
 #include <errno.h>
 #include <inttypes.h>
-#include <raftguard/failpoint.h>
 #include <string.h>
 #include <sys/param.h>
-#include <time.h>
 
 struct kv_backend_info kv_info(const struct kv_context *ctx)
 {
@@ -35,23 +33,6 @@ struct kv_backend_info kv_info(const struct kv_context *ctx)
 int kv_in_read_window(const struct kv_context *ctx, int (*body)(void *user), void *user)
 {
     return ctx->backend != NULL ? ctx->ops->read_window(ctx->backend, body, user) : body(user);
-}
-
-static int64_t own_clock(void)
-{
-    struct timespec t = {0};
-    (void)clock_gettime(CLOCK_REALTIME, &t);
-    return t.tv_sec * 1000 + t.tv_nsec / 1000000;
-}
-
-int64_t kv_clock(const struct kv_context *ctx)
-{
-    const bool replicated = ctx->backend != NULL && ctx->ops->time_ms != NULL;
-    int64_t ms = replicated ? ctx->ops->time_ms(ctx->backend) : own_clock();
-    if (RGUARD_FP_IF("kv/clock", "the clock for deadlines is an hour ahead")) {
-        ms += 3600 * 1000;
-    }
-    return MAX(ms, 1);
 }
 
 /* ---- entries --------------------------------------------------------------------------------- */

@@ -37,9 +37,15 @@ struct kv_backend_info kv_info(const struct kv_context *ctx);
 /* Runs @body in a read window, where nothing may be allocated. */
 int kv_in_read_window(const struct kv_context *ctx, int (*body)(void *user), void *user);
 
-/* Returns the time for deadlines, in ms since 1970: this machine's wall clock, or the majority's if
- * that is far from it. */
+/* These four are in clock.c. The first returns the cluster's time for deadlines, in ms since 1970. */
 int64_t kv_clock(const struct kv_context *ctx);
+/* Returns this machine's wall clock, or the majority's if that is far from it. */
+int64_t kv_wall_clock(const struct kv_context *ctx);
+/* Returns by how many ms the first is ahead of the second, in whole seconds, or 0 unless that is far. */
+int64_t kv_clock_ahead(const struct kv_context *ctx);
+/* Does kv_add_step() with a client's words, whose deadline since 1970 it turns into the cluster's time. */
+void kv_add_request(const struct kv_context *ctx, struct resp_out *to, const struct kv_slice *argv,
+                    unsigned argc);
 
 /* Replaces the contents of @to by an encoded short command. */
 void kv_encode(struct resp_out *to, enum kv_op op, const struct kv_slice *argv, unsigned argc);

@@ -114,7 +114,7 @@ static const struct resp_out *encode(const struct call *call, enum kv_op op)
     struct resp_out *entry = &call->client->server->scratch;
     if (op == KV_OP_TRANSACTION) {
         kv_begin(entry, call->client->settings.resp3 ? KV_RESP3 : 0);
-        kv_add_step(entry, call->argv, call->argc);
+        kv_add_request(call->ctx, entry, call->argv, call->argc);
     } else {
         kv_encode(entry, op, call->argv + 1, call->argc - 1);
     }

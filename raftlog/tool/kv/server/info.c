@@ -131,7 +131,7 @@ void kv_serve_config(struct call *call)
 
 void kv_serve_time(struct call *call)
 {
-    const int64_t ms = kv_clock(call->ctx);
+    const int64_t ms = kv_wall_clock(call->ctx);
     char seconds[24], micros[24];
     snprintf(seconds, sizeof seconds, "%" PRId64, ms / 1000);
     snprintf(micros, sizeof micros, "%" PRId64, ms % 1000 * 1000);

@@ -39,7 +39,7 @@ static bool add_step(struct call *call, const struct kv_slice *argv, unsigned ar
         return false;
     }
     m->steps++;
-    kv_add_step(&m->transaction, argv, argc);
+    kv_add_request(call->ctx, &m->transaction, argv, argc);
     resp_simple(call->out, "QUEUED");
     return true;
 }

@@ -34,7 +34,7 @@
 #define SHARE_NS      10000000u
 /* A write whose reply may hold a value counts for this many bytes more. */
 #define LARGE_REPLY (MAX_QUEUED / 8)
-/* No leader's time is more than a second from the majority's, so two differ by at most this. */
+/* A new leader's time is at most this far behind the last one's, even before it has applied its log. */
 #define SKEW_MS 2000
 /* A follower waits this long for the leader to remove an expired key, and then redirects. */
 #define REMOVAL_MS (2 * SKEW_MS)
@@ -64,6 +64,7 @@ struct op
             struct op *after;    /* This is the next read that waits for the same barrier. */
             struct watch *watch; /* A read-only EXEC keeps its watch here. */
             int64_t now;         /* This is the clock at the read's first run. */
+            int64_t ahead;       /* This is kv_clock_ahead() at that time. */
             uint64_t until_ms;   /* A follower waits for a removal until this time of the loop. */
             uint32_t needs;      /* The reply of the last run had this many bytes. */
             bool lists;          /* True if the read has KEYS or SCAN. */
@@ -505,7 +506,9 @@ static int read_body(void *user)
     if (op->read.now == 0 && ctx->store->stats(ctx->store->engine.user).expiring > 0) {
         op->read.now = kv_clock(ctx);
         kv_stamp(ctx, op->bytes, op->read.now);
+        op->read.ahead = kv_clock_ahead(ctx);
     }
+    workspace_of(op)->ahead = op->read.now != 0 ? op->read.ahead : 0;
     workspace_of(op)->removed_before =
         op->read.now != 0 && is_on_follower(op) ? ctx->store->stamp - SKEW_MS : INT64_MIN;
     return (op->read.lists ? kv_read_slice : kv_read)(ctx->store, workspace_of(op), op->bytes);
