@@ -200,3 +200,17 @@ class Ledger(Rolling):
             self.assertGreater(times[-2], times[-3])
         self.assertEqual(times, sorted(times))
         until(lambda: self.time(self.nodes[0], "R") > times[-1], "an idle leader to advance the time", pause=0.1)
+
+    def test_a_cluster_with_a_time_keeps_it_under_the_leaders_of_both_releases(self) -> None:
+        """A lease would end early if a command had no time, or one that is behind, and the next a later one."""
+        self.time_version = 1
+        self.found(self.old)
+        times = [self.time(self.nodes[0], "V")]
+        for node, how in zip(self.nodes, ("stopped", "killed", "rebuilt")):
+            self.change(node, BIN / "rocksdb-ledger", how)
+            for leader in self.nodes:
+                until(lambda leader=leader: run(f"rguard-member {leader.address} lead {leader.id}")[0] == 0, "a leader")
+                before = 1000 * time.time()
+                times += self.time(leader, "W"), self.time(node, "R")
+                self.assertTrue(before - 100 < times[-2] <= times[-1] < 1000 * time.time() + 100, times)
+        self.assertEqual(times, sorted(times))
