@@ -11,6 +11,7 @@
 ## make bench-sqlite  writes a second and CPU time of a guarded SQLite cluster, beside glibc, Scudo and secure mimalloc (2 minutes)
 ##                    with SIZE=50M: in a store of that size (4 minutes; half of that with BENCH='--load pipelined')
 ## make bench-etcd    failover, writes a second and latency of a service, beside the etcd on PATH (SIZE=100M; 13 minutes)
+## make bench-backup  the lag and the cost of an archive that follows, and a save and a restore beside cp (SIZE=5G; 10 minutes)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3),
 ##                    and under three lasting loads (BENCH='--only lasting' or '--only store' for one part);
@@ -20,7 +21,7 @@
 ## make bench-submit  the section service of bench-cluster alone: a filled store, leader and follower, a slow link (90 seconds)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
-.PHONY: benchmarks bench bench-cluster bench-disk bench-etcd bench-heap bench-pauses bench-submit compare
+.PHONY: benchmarks bench bench-backup bench-cluster bench-disk bench-etcd bench-heap bench-pauses bench-submit compare
 
 BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay $(B)/bin/rguard-bench-floor $(B)/bin/rguard-bench-table
 benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(BENCH_TOOLS)
@@ -83,6 +84,10 @@ bench-pauses: $(BUILD)/has-cluster
 bench-etcd: $(BUILD)/has-rocksdb
 	+@$(PARALLEL) $(addprefix $(B)/bin/,rguard-bench-table rguard-bench-disk example-rocksdb)
 	python3 -B tests/bench/cluster --etcd --size $(or $(SIZE),100M) --rounds 5 --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
+
+bench-backup: $(BUILD)/has-rocksdb
+	+@$(PARALLEL) $(addprefix $(B)/bin/,example-rocksdb rguard-backup rguard-member)
+	python3 -B tests/bench/cluster --backup --size $(or $(SIZE),5G) --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
 
 # The recipe is in raftlog/tool/converge/baseline/sqlite.mk. A filled store gets longer rounds, which include snapshots.
 bench-sqlite: override BENCH := $(if $(SIZE),--size $(SIZE) --seconds 3) $(BENCH)

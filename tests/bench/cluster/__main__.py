@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "lib"))
+import archive  # noqa: E402
 import beside_etcd  # noqa: E402
 import deadly  # noqa: E402
 import devices  # noqa: E402
@@ -83,6 +84,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--etcd", action="store_true",
                         help="with --size: measure example-rocksdb and rguard-bench-table beside the etcd on PATH "
                              "instead, into etcd.{json,txt}; the table gets --kv-options")
+    parser.add_argument("--backup", action="store_true",
+                        help="with --size: measure rguard-backup on example-rocksdb instead, into backup.txt")
     parser.add_argument("--rows", choices=["stops", "restarts"],
                         help="with --pauses: only what stops the writes, or only the restarts of a member (both)")
     parser.add_argument("--limit", type=float, default=420, metavar="SECONDS",
@@ -95,6 +98,8 @@ def arguments() -> argparse.Namespace:
     if args.etcd and (not args.size or args.pauses or args.sqlite or args.only or args.other
                       or args.engines != large.ENGINES):
         parser.error("--etcd needs --size, and takes no --pauses, --sqlite, --only, --other or --engines")
+    if args.backup and (not args.size or any([args.pauses, args.etcd, args.sqlite, args.only, args.other])):
+        parser.error("--backup needs --size, and takes no --pauses, --etcd, --sqlite, --only or --other")
     if args.deadly and (not args.sqlite or args.size or args.only or args.other or args.seconds % 1):
         parser.error("--deadly needs --sqlite and whole --seconds, and takes no --size, --only or --other")
     if args.rounds < 1 or not 0 < args.seconds <= 30:
@@ -180,6 +185,8 @@ def main() -> int:
         run_pauses(args, machine)
     elif args.etcd:
         beside_etcd.main(args, machine)
+    elif args.backup:
+        archive.main(args)
     elif args.deadly:
         deadly.main(args.sqlite, args.kv_options, args.out, args.rounds, int(args.seconds), machine)
     elif args.sqlite:
