@@ -129,9 +129,10 @@ static void find_voters(struct saving *s)
     raft_configuration_close(&members);
 }
 
-/* Opens the log in @dir, and the snapshot for @how. Close @s even after an error. */
+/* Opens the log in @dir, and the snapshot for @how, which it first reads whole if it @verifies. Close @s even after an
+ * error. */
 static int saving_open(struct saving *s, const char *dir, struct rguard_saving_options how,
-                       char *errmsg, size_t cap)
+                       bool verifies, char *errmsg, size_t cap)
 {
     const struct rguard_source *from = &s->from;
     struct rguard_snapshot_note note;
@@ -144,7 +145,8 @@ static int saving_open(struct saving *s, const char *dir, struct rguard_saving_o
     s->info.node = from->node;
     s->info.last_index = from->last;
     s->info.last_term = rguard__source_term(from, from->last);
-    rv = rguard__snapshot_newest(from->disk, &from->member, &s->snapshot, &note);
+    rv = rguard__snapshot_find(from->disk, &from->member, verifies ? 0 : UINT64_MAX, &s->snapshot,
+                               &note);
     if (note.why != 0 && rguard__source_has_lost(from, note.bad)) {
         return fail_as_removed(dir, errmsg, cap);
     }
@@ -167,6 +169,7 @@ static int saving_open(struct saving *s, const char *dir, struct rguard_saving_o
         rv = rguard__reader_open(&s->reader, from->disk, s->snapshot->index, s->snapshot->term);
     }
     if (s->snapshot != NULL && rv == 0) {
+        rguard__reader_read_ahead(&s->reader);
         begin_at_snapshot(s);
         s->is_unconfirmed = !rguard__snap_allows(rguard__source_verdict(from, s->snapshot->index),
                                                  RGUARD_USE_BACKUP);
@@ -239,27 +242,15 @@ int rguard_backup_save_oldest(const char *dir, const char *file, struct rguard_b
     return rguard__backup_save(dir, file, how, info, errmsg, errmsg_cap);
 }
 
-int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_options how,
-                        struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
+static int save(const char *dir, const char *file, struct rguard_saving_options how, bool verifies,
+                struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
     struct saving s;
-    if (how.stream == NULL && eaccess(file, F_OK) == 0) {
-        return rguard__fail(errmsg, errmsg_cap, -EEXIST, "%s: exists, and is left alone", file);
-    }
-    if (how.is_stopped && rguard__member_runs(dir, rguard__wal_is_locked)) {
-        return rguard__fail(errmsg, errmsg_cap, RGUARD_ELOCKED,
-                            "%s: its node still runs, and may acknowledge further writes", dir);
-    }
-    /* Such a member's vote does not count as usual either (node/vote_floor.h). */
-    if (how.is_stopped && rguard__marker_in(dir, RGUARD_MARKER_TORN) != 0) {
-        return rguard__fail(errmsg, errmsg_cap, RGUARD_EREFUSED,
-                            "%s: this member may have lost its last writes in a crash", dir);
-    }
     const struct rguard_contact contact = rguard__source_contact(dir);
-    int rv = saving_open(&s, dir, how, errmsg, errmsg_cap);
+    int rv = saving_open(&s, dir, how, verifies, errmsg, errmsg_cap);
     for (int i = 1; i < RGUARD_SOURCE_ATTEMPTS && rv != 0 && rv != RGUARD_EREFUSED; i++) {
         saving_close(&s);
-        rv = saving_open(&s, dir, how, errmsg, errmsg_cap);
+        rv = saving_open(&s, dir, how, verifies, errmsg, errmsg_cap);
     }
     if (rv != 0) {
         saving_close(&s);
@@ -287,6 +278,29 @@ int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_
                ? 0
                : rguard__fail(errmsg, errmsg_cap, -ENODATA,
                               "%s: is written, but %s; back up another member", file, flaw);
+}
+
+int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_options how,
+                        struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
+{
+    if (how.stream == NULL && eaccess(file, F_OK) == 0) {
+        return rguard__fail(errmsg, errmsg_cap, -EEXIST, "%s: exists, and is left alone", file);
+    }
+    if (how.is_stopped && rguard__member_runs(dir, rguard__wal_is_locked)) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_ELOCKED,
+                            "%s: its node still runs, and may acknowledge further writes", dir);
+    }
+    /* Such a member's vote does not count as usual either (node/vote_floor.h). */
+    if (how.is_stopped && rguard__marker_in(dir, RGUARD_MARKER_TORN) != 0) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_EREFUSED,
+                            "%s: this member may have lost its last writes in a crash", dir);
+    }
+    /* The copy verifies the snapshot too. But a stream cannot begin again with an older one. */
+    const int rv = save(dir, file, how, how.stream != NULL, info, errmsg, errmsg_cap);
+    const bool may_be_snapshot = rv == RGUARD_ECORRUPT || rv == -EIO;
+    return may_be_snapshot && how.stream == NULL
+               ? save(dir, file, how, true, info, errmsg, errmsg_cap)
+               : rv;
 }
 
 /* ---- exporting a bundle ---------------------------------------------------------------------- */
