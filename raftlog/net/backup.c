@@ -59,9 +59,8 @@ bool rguard__backup_name_parse(const char *name, uint64_t *index, uint64_t *term
 void rguard__backup_head_encode(const struct rguard_backup_reply *r,
                                 uint8_t bytes[RGUARD_BACKUP_HEAD_BYTES])
 {
-    const uint64_t words[] = {r->cluster,        r->base, r->committed,
-                              r->committed_term, r->term, r->contested,
-                              r->has_doubts,     r->size, r->reading};
+    const uint64_t words[] = {r->cluster,   r->base,       r->committed, r->committed_term, r->term,
+                              r->contested, r->has_doubts, r->size,      r->reading};
     static_assert(8 + sizeof words == RGUARD_BACKUP_HEAD_BYTES);
     uint8_t *p = rguard__put32(rguard__put32(bytes, (uint32_t)r->status), r->n);
     for (size_t i = 0; i < sizeof words / sizeof words[0]; i++) {

@@ -44,7 +44,7 @@ struct rguard_backup_reply
     uint32_t n;
     uint64_t cluster;
     uint64_t reading; /* This is the node's packed struct rguard_reading. */
-    uint64_t base; /* The node's log has the entries after this index. */
+    uint64_t base;    /* The node's log has the entries after this index. */
     /* For LOG, these are the commit index and its term, and the term at the index that was asked for, or 0. */
     uint64_t committed, committed_term, term;
     /* For SNAPSHOTS, these are the fields of the same names in storage/backup_source.h. */

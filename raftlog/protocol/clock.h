@@ -29,8 +29,8 @@ struct rguard_clock
     uint64_t term;
     int64_t led_at, slewed_at;
     int64_t behind_at; /* The time has been far behind since then, or is not if this is 0. */
-    int64_t ahead_ms;  /* It is so far ahead of the wall clocks. That is negative if it is behind. */
-    int64_t last_ms;   /* It has last read this time. */
+    int64_t ahead_ms; /* It is so far ahead of the wall clocks. That is negative if it is behind. */
+    int64_t last_ms;  /* It has last read this time. */
 };
 
 /* The voters' clocks have reached a time between these two, in ms since 1970. */

@@ -381,12 +381,16 @@ TEST(lone_voter)
 #define STORED(name) "--schedule tests/sim/schedules/" name ".sched --seeds 12"
 
 static struct bug bugs[] = {
-    {"no_sync", "--seeds 60", SAFETY},      /* a sync that does nothing */
-    {"early_ack", "--seeds 60", SAFETY},    /* acknowledged before it is written */
-    {"keep_vote", "--seeds 60", SAFETY},    /* the vote is forgotten in a restart */
-    {"store_vote", "--seeds 60", SAFETY},   /* it never reaches the disk */
-    {"read_voters", "--seeds 60", SAFETY},  /* a read that a non-voter has confirmed */
-    {"read_index", "--seeds 60", SAFETY},   /* a read without asking a majority */
+    {"no_sync", "--seeds 60", SAFETY},     /* a sync that does nothing */
+    {"early_ack", "--seeds 60", SAFETY},   /* acknowledged before it is written */
+    {"keep_vote", "--seeds 60", SAFETY},   /* the vote is forgotten in a restart */
+    {"store_vote", "--seeds 60", SAFETY},  /* it never reaches the disk */
+    {"read_voters", "--seeds 60", SAFETY}, /* a read that a non-voter has confirmed */
+    {"read_index", "--seeds 60", SAFETY},  /* a read without asking a majority */
+    {"stamp_clocks", STORED("first_leader_has_clock_ahead"), SAFETY},
+    {"clock_waits", STORED("all_clocks_step_ahead"), SAFETY},
+    {"clock_goes_on", STORED("time_goes_on_from_followers"), SAFETY},
+    {"read_time", STORED("queries_need_recent_time"), SAFETY},
     {"rewind_check", "--seeds 60", SAFETY}, /* the undo log, whatever the violation was */
     {"replay", "--seeds 60", SAFETY},       /* a snapshot, and none of the entries after it */
     {"notice_check", "--seeds 60", SAFETY}, /* a stale notice starts an election */

@@ -38,12 +38,11 @@ int rguard__reading_check(const rguard_replica *rep, char *errmsg, size_t errmsg
 {
     const uint64_t timed = rguard__reading_of(rep).timed, untimed = rguard__reading_of(rep).untimed;
     if (timed != 0 && timed != own_setting(rep)) {
-        return rguard__fail(
-            errmsg, errmsg_cap, RGUARD_EREFUSED,
-            "the commands in %s have a time; the data is intact; set "
-            "RGUARD_ENGINE_TIME and stamp_version = %" PRIu64
-            " again, or has_time and time_version for RocksDB",
-            rep->node.opt.dir, timed - 1);
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_EREFUSED,
+                            "the commands in %s have a time; the data is intact; set "
+                            "RGUARD_ENGINE_TIME and stamp_version = %" PRIu64
+                            " again, or has_time and time_version for RocksDB",
+                            rep->node.opt.dir, timed - 1);
     }
     if (own_setting(rep) != 0 && own_setting(rep) <= untimed) {
         return rguard__fail(
@@ -102,7 +101,8 @@ bool rguard__would_misread(const rguard_replica *rep, const struct rguard_peer_s
             continue;
         }
         const struct rguard_content own = rguard__content(&rep->apply.engine, &e->buf);
-        if (rguard__setting_has_time(c->handshake.time_setting, own.version) != (own.time_ms != 0)) {
+        if (rguard__setting_has_time(c->handshake.time_setting, own.version) !=
+            (own.time_ms != 0)) {
             return true;
         }
     }

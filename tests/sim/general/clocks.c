@@ -149,9 +149,10 @@ static void judge_time(struct node *n, int64_t ms)
     const bool begins = n->clocks.had_time_in != n->boot && !another_has_kept_running(n);
     const bool steps = has_led_for(n, RGUARD_CLOCK_STEP_AFTER_MS - 1000);
     if (!((begins || steps) && is_of_majority(n, skew)) && !continues_a_stamp(n, ms)) {
-        world_fail(n->w, RUN_SAFETY,
-                   "leases end early or late: the time of leader %u jumps to %lld ms from the true one",
-                   (unsigned)n->id, (long long)skew);
+        world_fail(
+            n->w, RUN_SAFETY,
+            "leases end early or late: the time of leader %u jumps to %lld ms from the true one",
+            (unsigned)n->id, (long long)skew);
     }
     t->skews = world_grow(t->skews, t->n_skews, &t->skews_capacity, sizeof *t->skews);
     t->skews[t->n_skews++] = skew;
@@ -218,7 +219,8 @@ void clocks_applying(struct node *n, uint64_t index)
         return;
     }
     if (x->time_ms != replica_of(n)->apply.guard.entry.time_ms) {
-        world_fail(n->w, RUN_SAFETY, "node %u applies entry %llu with another time than its leader's",
+        world_fail(n->w, RUN_SAFETY,
+                   "node %u applies entry %llu with another time than its leader's",
                    (unsigned)n->id, (unsigned long long)index);
     }
     if (n->w->liveness_phase && x->stamped_at + n->w->election > n->w->now &&

@@ -657,7 +657,7 @@ static void draw_clocks(struct maker *m, bool faults)
     struct schedule *s = m->s;
     s->setup.timed = one_in(m, 6) ? 1 + below(m, 2) : 0;
     for (unsigned left = faults && s->setup.timed != 0 ? below(m, 4) : 0; left > 0; left--) {
-        const uint64_t nodes = one_in(m, 2) ? UINT64_C(1) << any_node(m)
+        const uint64_t nodes = one_in(m, 2)   ? UINT64_C(1) << any_node(m)
                                : one_in(m, 2) ? ALL_MEMBERS
                                               : below(m, ALL_MEMBERS);
         const uint64_t seconds = spread(m, 2, 1 << 25);

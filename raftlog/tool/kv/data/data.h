@@ -124,7 +124,8 @@ struct kv_workspace
     /* A read takes a key with a deadline before this time for removed, and does not list it in
      * @expired. The caller of the read sets it. */
     int64_t removed_before;
-    int64_t ahead; /* A read shows a deadline since 1970 as so many ms earlier. Its caller sets this too. */
+    int64_t
+        ahead; /* A read shows a deadline since 1970 as so many ms earlier. Its caller sets this too. */
     struct kv_progress progress;
     struct kv_expired_keys expired;
     struct kv_slice argv[KV_MAX_WORDS]; /* These are the words of the running command. */

@@ -70,7 +70,9 @@ static unsigned find_deadline(const struct kv_slice *argv, unsigned argc, bool *
     if (*is_ms || kv_is_word(argv[0], "EXPIREAT")) {
         return argc > 2 ? 2 : 0;
     }
-    const unsigned options = kv_is_word(argv[0], "SET") ? 3 : kv_is_word(argv[0], "GETEX") ? 2 : argc;
+    const unsigned options = kv_is_word(argv[0], "SET")     ? 3
+                             : kv_is_word(argv[0], "GETEX") ? 2
+                                                            : argc;
     /* If an option is repeated, the last one counts. */
     for (unsigned i = argc - 1; i > options; i--) {
         *is_ms = kv_is_word(argv[i - 1], "PXAT");
