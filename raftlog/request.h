@@ -102,7 +102,7 @@ typedef int (*rguard_query_cb)(void *user, const void *query, size_t len);
 
 /* Makes a linearizable read: runs @body once this member has applied every command that was
  * acknowledged before the call, on any member, and waits for that. Nothing is written to a disk,
- * except that RGUARD_ENGINE_TIME costs up to one entry for each heartbeat, and fails with -ENOSPC without room for it.
+ * except that RGUARD_ENGINE_TIME costs up to one entry for each heartbeat, and fails without room for it.
  *
  * With RGUARD_ENGINE_CONCURRENT_QUERIES, @body runs on the calling thread, while entries are applied. The call returns
  * once all that @body may have seen can be shown. If it cannot, @body RUNS AGAIN, and must replace its first answer. So

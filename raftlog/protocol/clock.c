@@ -119,6 +119,11 @@ static void begin(struct rguard_peers *ps, int64_t now)
     if (!read_walls(ps, &w)) {
         return;
     }
+    /* A stamp before that could be earlier than one in the log. */
+    if (ps->clock.has_late_floor &&
+        rguard__engine_index(ps->node, ps->raft) < ps->clock.inherited) {
+        return;
+    }
     const bool disagree = w.range.most - w.range.least > RGUARD_CLOCK_FAR_MS;
     const bool waits = awaits_answer(ps) || (w.expects_more && disagree);
     /* A member that is connected and never answers must not stop all writes. */
@@ -129,6 +134,7 @@ static void begin(struct rguard_peers *ps, int64_t now)
     const bool is_close =
         llabs(w.own - w.range.least) <= RGUARD_CLOCK_FAR_MS || RGUARD_TEST_OFF("stamp_clocks");
     set(&ps->clock, MAX(is_close ? w.own : w.range.least, 1) - now);
+    ps->clock.most_offset_ms = disagree ? w.range.most - now : 0;
 }
 
 /* Makes the clock that of this leader's term, and sets it if it can. */
@@ -137,11 +143,24 @@ static void lead(struct rguard_peers *ps, int64_t now)
     struct rguard_clock *c = &ps->clock;
     if (c->term != rguard__term(ps->raft)) {
         c->term = rguard__term(ps->raft);
+        c->inherited = rguard__log_last(ps->raft);
+        c->most_offset_ms = 0;
         c->led_at = c->slewed_at = now;
         c->behind_at = c->ahead_ms = c->last_ms = 0;
     }
     if (!c->is_set) {
         begin(ps, now);
+    }
+}
+
+/* Takes the step that the beginning has left out, once the missing clock is known. Each lease that is granted before
+ * that ends early, so this does not wait for minutes. */
+static void finish_beginning(struct rguard_clock *c, int64_t least_offset_ms)
+{
+    const int64_t offset_ms = MIN(least_offset_ms, c->most_offset_ms);
+    if (c->most_offset_ms != 0 && offset_ms - c->offset_ms > RGUARD_CLOCK_FAR_MS) {
+        c->offset_ms = offset_ms;
+        c->most_offset_ms = 0;
     }
 }
 
@@ -152,6 +171,7 @@ static void steer(struct rguard_peers *ps, int64_t now)
     if (!read_walls(ps, &w)) {
         return;
     }
+    finish_beginning(c, w.range.least - now);
     const int64_t time = now + c->offset_ms, most = (now - c->slewed_at) / RGUARD_CLOCK_SLEW;
     c->ahead_ms = time - MIN(MAX(time, w.range.least), w.range.most);
     c->behind_at = c->ahead_ms >= -RGUARD_CLOCK_FAR_MS ? 0 : c->behind_at != 0 ? c->behind_at : now;

@@ -18,6 +18,8 @@ struct rguard_peers;
 struct rguard_clock
 {
     bool is_kept; /* Without this the member asks nobody for the time, and has none. */
+    /* True if the floor comes from the engine's state. A leader then begins only when it has applied its log. */
+    bool has_late_floor;
     /* With @is_set, the cluster's time is rguard__steady_ms() plus @offset_ms. */
     bool is_set;
     int64_t offset_ms;
@@ -27,6 +29,9 @@ struct rguard_clock
 
     /* The other fields are a leader's, in this term. */
     uint64_t term;
+    uint64_t inherited; /* Its log ended at this entry when it began to lead. */
+    /* Had it known all wall clocks when it set this one, the offset might have been as high as this, unless that is 0. */
+    int64_t most_offset_ms;
     int64_t led_at, slewed_at;
     int64_t behind_at; /* The time has been far behind since then, or is not if this is 0. */
     int64_t ahead_ms; /* It is so far ahead of the wall clocks. That is negative if it is behind. */

@@ -159,12 +159,15 @@ static const struct rguard_trouble rows[] = {
      "Set the clock that is wrong, and check its time service:\n  timedatectl"},
     {"time_off", LASTS, WARNING, "The time by which data expires is far from the wall clocks.",
      "Check the members' clocks at once. If they stay ahead for five minutes, the cluster's time "
-     "steps forward to them, and whatever is due by then expires. A time that is ahead never steps "
-     "back, and still measures how long data lives."},
+     "steps forward to them, and whatever is due by then expires. A time that is ahead loses only "
+     "86 s a day. It still measures lifetimes, so have clients give those in place of dates."},
+    {"time_stands", LASTS, CRITICAL, "Queries fail, because the leader cannot advance the time.",
+     "Free space on the disks. If the engine has failed, make its apply() take a command that is "
+     "NULL."},
     {"no_time", LASTS, WARNING, "The engine asks for the time, and commands have none yet.",
-     "Finish the upgrade of all members. Then submit one command that needs the version of the "
-     "time. Every deadline that was computed from the time 0 passes at that moment, so renew or "
-     "avoid those."},
+     "Start and upgrade the member that is named, or submit one command that needs the version "
+     "that is named. When the time begins, every deadline that was computed from the time 0 "
+     "passes, so grant none until then."},
     {"no_leader", LASTS, INFO, "The member hears no leader.",
      "Check the network and the firewall between it and the leader."},
     {"cut_off", LASTS, CRITICAL, "The member hears the leader, but cannot reach it.",

@@ -194,6 +194,17 @@ class Cluster(TypedClusterTest):
             self.assertAlmostEqual(client(f"EXPIRETIME {key}"), end, delta=1)
         self.assertEqual(client.all(f"EXPIREAT a {end - 700}", "GET a"), [1, "$-1"])
 
+    def test_no_deadline_is_set_before_the_times_in_the_log_are_known(self):
+        client = self.alone()
+        self.arm(self.node, "kv/clock", "return")
+        client.all(*["SET old 1 EX 900"] * 2, *["SET plain 1"] * 10, "SET old 1 EX 900")
+        self.node.kill()
+        self.node.start(NO_WATCHDOG, RGUARD_FAILPOINTS="raftlog/apply=sleep(10ms)")
+        client = self.connect(self.node)
+        until(lambda: client("SET new 1 EX 600") == "+OK")
+        self.assertAlmostEqual(client("TTL new"), 560, delta=50)
+        self.assertAlmostEqual(client("TTL old"), 860, delta=50)
+
     def test_deadlines_come_with_a_snapshot_and_are_swept(self):
         # The switch is "kv_sweep".
         self.cluster(self.MIXED)

@@ -175,6 +175,15 @@ class Time(StampTest):
                 self.assertGreater(node.state("highest_ms"), sent - 5 * HEARTBEAT_MS)
             self.assertLessEqual(node.state("idle") - idle, (now_ms() - began) / HEARTBEAT_MS + 2)
 
+    @lengthy
+    def test_queries_succeed_although_a_commit_takes_longer_than_an_election_timeout(self):
+        nodes = self.found(3, **TIME)
+        nodes[0].write(5)
+        for node in nodes:
+            self.arm(node, "wal/device", "sleep(350ms)")
+        for node in nodes:
+            until(lambda node=node: node.send("?") == "5", "a query")
+
     def test_the_time_counts_against_the_size_of_an_entry(self):
         node, = self.found(1, **TIME, ENTRY_BYTES="1000")
         self.assertTrue(self.has_right_time(node, LARGE + 1000 - 48))
@@ -252,6 +261,31 @@ class Reading(StampTest):
         self.cluster.start(node)
         until(lambda: node.send("?") == "5", "the sum before the upgrade")
 
+    def test_a_restored_quorum_has_a_time_without_a_stamp_in_its_log(self):
+        nodes = self.found(3, **TIME)
+        nodes[0].write(5)
+        index = re.search(r"up to entry (\d+)", self.shell(f"rguard-member {nodes[0].address} snapshot {nodes[0].id}"))[1]
+        self.shell(f"rguard-backup save {nodes[0].dir} one")
+        self.cluster.kill()
+        given = ""
+        for node in self.cluster.nodes[:2]:
+            shutil.rmtree(node.dir)
+            said = self.shell(f"rguard-backup restore one {node.dir} --id {node.id} --to-index {index} {given} "
+                              f"--peers {','.join(f'{each.id}={each.address}' for each in self.cluster.nodes)}")
+            given = "--cluster " + re.search(r"^cluster (\w+)", said, re.M)[1]
+            self.cluster.start(node, **TIME)
+        self.assertTrue(self.has_right_time(node))
+
+    def test_stamps_that_begin_by_themselves_need_the_new_version(self):
+        node, = self.found(1)
+        node.write(5)
+        node.kill()
+        self.cluster.start(node, **TIME, VERSION="1")
+        self.assertTrue(self.has_right_time(node))
+        node.kill()
+        node.files("timed-*")[0].unlink()  # Release 0.9 knows no such record.
+        self.refuses(node, "", "needs engine.version 1")
+
     def test_a_start_that_would_take_a_commands_bytes_for_a_time_is_refused(self):
         node = MainNode(self).start()
         self.assertEqual(node.send(LOOKS_TIMED), str(LOOKS_TIMED))
@@ -276,6 +310,17 @@ class Clocks(StampTest):
             self.cluster.kill()
             return all(are_right)
         self.only_with("clock_goes_on", holds)
+
+    def test_a_time_that_has_begun_by_a_late_clock_catches_up_when_a_majority_is_right(self):
+        self.cluster = RaftCluster(self, kind=Stamped)
+        right, late, absent = self.cluster.nodes
+        behind = {"RGUARD_FAILPOINTS": "raftlog/clock.behind=return"}
+        self.cluster.found(**TIME, **behind).kill()
+        self.cluster.start(right, **TIME)
+        self.cluster.start(late, **TIME, **behind)
+        self.assertFalse(self.has_right_time(right))
+        self.cluster.start(absent, **TIME)
+        until(lambda: self.has_right_time(right), "the right time")
 
     def test_a_time_that_is_ahead_goes_on_after_a_restart(self):
         node, = self.found(1, **TIME, RGUARD_FAILPOINTS="raftlog/clock=return")
@@ -335,6 +380,7 @@ class Idle(StampTest):
         node.write(FRAGILE)
         until(node.rejected, "the rejection")
         self.assertTrue(self.has_right_time(node, EMPTY))
+        self.assertIn("time_stands", node.troubles())
         stays(lambda: node.crashes() == 2, 'no further such entry (the switch "idle_time_pause")', 1)
 
     @lengthy

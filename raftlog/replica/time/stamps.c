@@ -12,6 +12,7 @@
 #include "raftlog/replica/time/cluster_time.h"
 #include "wal/disk/data_dir.h"
 
+#include <errno.h>
 #include <stdlib.h>
 #include <sys/param.h>
 
@@ -20,7 +21,7 @@
 
 void rguard__keep_cluster_time(rguard_replica *rep)
 {
-    rep->peers.clock.is_kept = true;
+    rep->peers.clock.is_kept = rep->peers.clock.has_late_floor = true;
 }
 
 int64_t rguard__cluster_time_ms(rguard_replica *rep, int64_t floor_ms)
@@ -81,7 +82,7 @@ static uint64_t other_reader(const rguard_replica *rep)
 {
     const bool is_first =
         rep->stamps.is_new ||
-        rguard__owes_after_restore(&rep->peers, rguard__last_proposed(&rep->libraft));
+        rguard__follows_restore(&rep->peers, rguard__last_proposed(&rep->libraft));
     return rguard__other_reader(rep, !is_first);
 }
 
@@ -108,6 +109,19 @@ static int may_go_untimed(const rguard_replica *rep, const struct rguard_content
     return rguard__has_time_tag(bytes) ? RGUARD_EOLDMEMBER : 0;
 }
 
+/* Returns the highest engine.version that all members are known to have. */
+static uint64_t common_version(const rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    uint64_t version = rep->apply.engine.version;
+    for (const struct raft_server *s = members->servers; s < members->servers + members->n; s++) {
+        if (s->id != rep->node.opt.id) {
+            version = MIN(version, rguard__peer_engine_version(&rep->peers, s->id));
+        }
+    }
+    return version;
+}
+
 int rguard__give_time(rguard_replica *rep, struct rguard_content *c)
 {
     const struct rguard_engine *e = &rep->apply.engine;
@@ -122,6 +136,11 @@ int rguard__give_time(rguard_replica *rep, struct rguard_content *c)
     }
     /* A member with the same settings has this version. */
     c->version = (uint16_t)MAX(c->version, e->stamp_version);
+    /* Stamps begin without a command that asks for them. Only a version keeps the earlier program from this log on 0.9. */
+    if (!rep->peers.has_stamps && !rep->stamps.is_new && are_asked_for(rep) &&
+        c->len + rguard__head_bytes(e, true) <= rep->node.opt.max_entry_bytes) {
+        c->version = (uint16_t)MAX(c->version, common_version(rep));
+    }
     c->time_ms = rguard__clock_read(&rep->peers, rep->stamps.floor_ms);
     return c->time_ms != 0 ? 0 : RGUARD_EBUSY;
 }
@@ -165,6 +184,14 @@ static bool may_fail_again(const rguard_replica *rep)
     return rguard__refuses(&rep->node, &rep->fault_messages.commands, TIME_FINGERPRINT);
 }
 
+int rguard__time_obstacle(rguard_replica *rep)
+{
+    if (!rguard__advances_time(rep)) {
+        return 0;
+    }
+    return may_fail_again(rep) ? RGUARD_EBLOCKED : rguard__disk_takes_time(rep) ? 0 : -ENOSPC;
+}
+
 void rguard__stamps_process(rguard_replica *rep)
 {
     struct rguard_read_index *ri = &rep->peers.read_index;
@@ -178,8 +205,8 @@ void rguard__stamps_process(rguard_replica *rep)
         return;
     }
     /* An entry that is under way may do, and nothing piles up behind one that cannot be committed. */
-    if (rguard__engine_index(&rep->node, rep->raft) >= rep->stamps.last && !may_fail_again(rep) &&
-        rguard__disk_takes_time(rep)) {
+    if (rguard__engine_index(&rep->node, rep->raft) >= rep->stamps.last &&
+        rguard__time_obstacle(rep) == 0) {
         rguard__propose_time(rep);
     }
 }

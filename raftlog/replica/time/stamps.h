@@ -36,6 +36,8 @@ void rguard__stamp_proposed(rguard_replica *rep, const struct rguard_content *c)
 void rguard__time_rejected(rguard_replica *rep, uint64_t index);
 /* Tells whether this replica leads, and appends entries with only a time. */
 bool rguard__advances_time(const rguard_replica *rep);
+/* Returns why it cannot append one now: -ENOSPC, or RGUARD_EBLOCKED if the engine may fail on it. Otherwise returns 0. */
+int rguard__time_obstacle(rguard_replica *rep);
 /* Proposes such an entry if a read needs it. Call it in each pass of a loop step, before reads are answered. */
 void rguard__stamps_process(rguard_replica *rep);
 /* Proposes one if the leader is idle. Call it at every tick. */

@@ -120,6 +120,21 @@ static bool another_has_kept_running(const struct node *n)
     return false;
 }
 
+static bool is_voter(const struct node *leader, uint64_t id)
+{
+    return rguard__conf_votes(&leader->raft->configuration, id);
+}
+
+static bool lacks_a_probe(const struct node *n)
+{
+    bool lacks = false;
+    FOR_EACH_NODE (x, n->w) {
+        lacks = lacks ||
+                (x != n && is_voter(n, x->id) && n->clocks.probes[x->id].measured_in != n->boot);
+    }
+    return lacks;
+}
+
 static bool continues_a_stamp(const struct node *n, int64_t ms)
 {
     const struct cluster_time *t = &n->w->time;
@@ -141,12 +156,18 @@ static void judge_time(struct node *n, int64_t ms)
 {
     struct cluster_time *t = &n->w->time;
     const int64_t skew = ms - EPOCH_MS - true_ms(n);
+    if (n->clocks.had_time_in != n->boot && !another_has_kept_running(n)) {
+        n->clocks.began_in = n->raft->current_term;
+        n->clocks.began_in_doubt = lacks_a_probe(n);
+    }
     for (size_t i = t->n_skews; i-- > 0;) {
         if (llabs(skew - t->skews[i]) <= slack_ms(n)) {
             return;
         }
     }
-    const bool begins = n->clocks.had_time_in != n->boot && !another_has_kept_running(n);
+    /* A clock that was missing at the beginning may still make up for it. */
+    const bool begins = n->clocks.began_in == n->raft->current_term &&
+                        (n->clocks.had_time_in != n->boot || n->clocks.began_in_doubt);
     const bool steps = has_led_for(n, RGUARD_CLOCK_STEP_AFTER_MS - 1000);
     if (!((begins || steps) && is_of_majority(n, skew)) && !continues_a_stamp(n, ms)) {
         world_fail(

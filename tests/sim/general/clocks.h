@@ -27,6 +27,9 @@ struct clocks
     vtime served_at;
     /* In this boot it has last had the cluster's time. */
     uint32_t had_time_in;
+    /* As the leader of this term it has had to begin that time, perhaps without the clock of some voter. */
+    uint64_t began_in;
+    bool began_in_doubt;
 };
 
 /* This is what the oracle knows of the cluster's time. */

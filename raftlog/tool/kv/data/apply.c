@@ -251,7 +251,7 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
         *result = (void *)run_short(&r, op, cmd, n);
     } else if (kv_transaction_is_valid(cmd, len)) {
         run_transaction(&r, cmd);
-        store->stamp = r.now;
+        store->stamp = r.now > store->stamp ? r.now : store->stamp;
         memcpy(answer->bytes, r.out.data, answer->len <= sizeof answer->bytes ? answer->len : 0);
         *result = answer;
     } else {

@@ -64,7 +64,7 @@ struct kv_store
     /* kv_apply() has been called this often, so that a reader can tell whether the pairs may have
      * changed. It is no part of the replicated state either. */
     uint64_t entries;
-    /* This is the leader's clock in the last transaction that was applied here, or 0. Nor is this
+    /* This is the latest time in the transactions that were applied here, or 0. Nor is this
      * replicated state. */
     int64_t stamp;
 

@@ -72,6 +72,9 @@ static unsigned take_step(struct kv_context *ctx, struct active_expiry *expiry)
     if (info.role != RGUARD_ROLE_LEADER || store->stats(store->engine.user).expiring == 0) {
         return IDLE_MS;
     }
+    if (kv_lacks_time(ctx)) {
+        return IDLE_MS;
+    }
     if (expiry->term != info.term) { /* A snapshot may have brought any deadline. */
         expiry->term = info.term;
         expiry->cursor = 0;

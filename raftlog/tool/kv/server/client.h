@@ -352,6 +352,9 @@ bool kv_throttle_delays_write(struct client *c);
  * been retrying for too long. Set throttle.retrying_ms to 0 when such a command has run. */
 bool kv_throttle_retry(struct client *c);
 
+/* Defers @call while kv_lacks_time(), or in the end refuses it. Returns false if it may be stamped now (clock.c). */
+bool kv_awaits_time(struct call *call);
+
 /* Has @c served again at the next tick. */
 void kv_throttle_yield(struct client *c);
 

@@ -3,7 +3,7 @@
 /* Deadlines go by the cluster's time (raftlog/protocol/clock.h). Clients know only wall clocks, so
  * while the cluster's time is far ahead of those, a deadline since 1970 is moved by the difference. */
 
-#include "context.h"
+#include "client.h"
 
 #include "raftlog/protocol/clock.h"
 
@@ -53,6 +53,24 @@ int64_t kv_clock(const struct kv_context *ctx)
     const int64_t fault = injected_ms();
     const int64_t ms = cluster_time(ctx, fault) + fault;
     return MAX(ms, 1);
+}
+
+bool kv_lacks_time(const struct kv_context *ctx)
+{
+    return is_replicated(ctx) && ctx->ops->cluster_time_ms(ctx->backend, 0) == 0 &&
+           kv_info(ctx).role == RGUARD_ROLE_LEADER;
+}
+
+bool kv_awaits_time(struct call *call)
+{
+    if (!kv_lacks_time(call->ctx)) {
+        return false;
+    }
+    call->deferred = kv_throttle_retry(call->client);
+    if (!call->deferred) {
+        kv_reply_failure(call->ctx, (struct kv_failure){.status = RGUARD_EBUSY}, call->out);
+    }
+    return true;
 }
 
 int64_t kv_clock_ahead(const struct kv_context *ctx)

@@ -37,8 +37,10 @@ struct kv_backend_info kv_info(const struct kv_context *ctx);
 /* Runs @body in a read window, where nothing may be allocated. */
 int kv_in_read_window(const struct kv_context *ctx, int (*body)(void *user), void *user);
 
-/* These four are in clock.c. The first returns the cluster's time for deadlines, in ms since 1970. */
+/* These five are in clock.c. The first returns the cluster's time for deadlines, in ms since 1970. */
 int64_t kv_clock(const struct kv_context *ctx);
+/* Tells whether this node leads, and has yet to find the cluster's time, as after a start of all members. */
+bool kv_lacks_time(const struct kv_context *ctx);
 /* Returns this machine's wall clock, or the majority's if that is far from it. */
 int64_t kv_wall_clock(const struct kv_context *ctx);
 /* Returns by how many ms the first is ahead of the second, in whole seconds, or 0 unless that is far. */

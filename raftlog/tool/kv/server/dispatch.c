@@ -128,6 +128,9 @@ static void begin_write(struct call *call)
         return;
     }
     const enum kv_op op = op_of(call);
+    if (op == KV_OP_TRANSACTION && kv_awaits_time(call)) {
+        return;
+    }
     const struct resp_out *entry = encode(call, op);
     if (op == KV_OP_TRANSACTION) {
         kv_stamp(call->ctx, entry->data, kv_clock(call->ctx));

@@ -125,6 +125,13 @@ void kv_serve_exec(struct call *call)
     if (kv_watch_defers(call)) {
         return;
     }
+    if (kv_awaits_time(call)) {
+        /* A refused EXEC ends its transaction, as any other does. */
+        if (!call->deferred) {
+            kv_multi_end(c);
+        }
+        return;
+    }
     kv_stamp(call->ctx, m->transaction.data, kv_clock(call->ctx));
     if (m->aborted) {
         resp_error(call->out, "EXECABORT Transaction discarded because of previous errors.");
