@@ -18,11 +18,9 @@
 bool rguard__owes_after_restore(const struct rguard_peers *ps, uint64_t index)
 {
     const struct rguard_engine *engine = ps->node->opt.engine;
-    return engine != NULL && engine->after_restore != NULL && rguard__follows_restore(ps, index);
-}
-
-bool rguard__follows_restore(const struct rguard_peers *ps, uint64_t index)
-{
+    if (engine == NULL || engine->after_restore == NULL) {
+        return false;
+    }
     /* libraft has all entries behind the snapshot in memory. Those that it lacks at the end are staged commands. */
     for (const struct raft_entry *e; (e = rguard__log_entry(ps->raft, index)) != NULL; index--) {
         if (e->type == RAFT_COMMAND || rguard__is_restore_mark(e)) {

@@ -7,6 +7,7 @@
  *
  * Invariant: a stamp is never earlier than the last one in its leader's log. */
 #include "guard/support/testing.h"
+#include "raftlog/node/restore_mark.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/replica/service/outcomes.h"
 #include "raftlog/replica/time/cluster_time.h"
@@ -36,9 +37,10 @@ static bool leads_with_time(const rguard_replica *rep)
 
 /* ---- the beginning of stamps ----------------------------------------------------------------- */
 
-/* Finds the last command for the engine in the log, and gives its time, or 0. Returns false if there is none. */
-static bool find_last_command(rguard_replica *rep, int64_t *time_ms)
+/* Notes the time of the last command for the engine in the log, and any restore since. Returns false if there is none. */
+static bool find_last_command(rguard_replica *rep)
 {
+    struct rguard_stamps *s = &rep->stamps;
     const uint64_t first = rguard__log_begins(&rep->node);
     bool is_found = false;
     for (uint64_t i = rguard__log_last(rep->raft); i >= first && !is_found; i--) {
@@ -46,7 +48,8 @@ static bool find_last_command(rguard_replica *rep, int64_t *time_ms)
         const struct raft_entry e = rguard__log_read(&rep->libraft, i, &copy);
         struct rguard_request_id t;
         is_found = e.type == RAFT_COMMAND && !(rguard__request_id_read(&e.buf, &t) && t.registers);
-        *time_ms = is_found ? rguard__content(&rep->apply.engine, &e.buf).time_ms : 0;
+        s->is_restored |= rguard__is_restore_mark(&e);
+        s->floor_ms = is_found ? rguard__content(&rep->apply.engine, &e.buf).time_ms : 0;
         free(copy);
     }
     return is_found;
@@ -63,7 +66,7 @@ static void search_log(rguard_replica *rep)
     rep->peers.read_index.inherited = rguard__log_last(rep->raft);
     const bool has_state = rguard__snapshot_index(rep->raft) != 0 ||
                            rguard__marker(&rep->node, RGUARD_MARKER_FOUNDER) != 0;
-    s->is_new = !find_last_command(rep, &s->floor_ms) && !has_state;
+    s->is_new = !find_last_command(rep) && !has_state;
     /* A directory of 0.9 has no record. */
     if (s->floor_ms != 0) {
         rguard__reading_has_time(rep);
@@ -80,10 +83,7 @@ static bool are_asked_for(const rguard_replica *rep)
 /* A new or a restored cluster must work with a quorum, and its absent members have run no other program on this log. */
 static uint64_t other_reader(const rguard_replica *rep)
 {
-    const bool is_first =
-        rep->stamps.is_new ||
-        rguard__follows_restore(&rep->peers, rguard__last_proposed(&rep->libraft));
-    return rguard__other_reader(rep, !is_first);
+    return rguard__other_reader(rep, !rep->stamps.is_new && !rep->stamps.is_restored);
 }
 
 /* Tells whether every command that this leader proposes gets a time. */
@@ -148,7 +148,7 @@ int rguard__give_time(rguard_replica *rep, struct rguard_content *c)
 void rguard__stamp_proposed(rguard_replica *rep, const struct rguard_content *c)
 {
     struct rguard_stamps *s = &rep->stamps;
-    s->is_new = false;
+    s->is_new = s->is_restored = false;
     if (c->time_ms != 0) {
         RGUARD_TEST_ASSERT(rguard__wants_time(&rep->apply.engine, c->version));
         rep->peers.has_stamps = true; /* The entry may be staged, and is recorded only later. */

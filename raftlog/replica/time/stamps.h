@@ -16,8 +16,8 @@ struct rguard_stamps
     /* The log has been searched for its last command in this term. That has the time @floor_ms, or 0. */
     uint64_t term;
     int64_t floor_ms;
-    /* True if the cluster has had no command and no imported state. */
-    bool is_new;
+    /* The first is true if the cluster has had no command and no imported state, the second if none since a restore. */
+    bool is_new, is_restored;
     /* This leader's last entry with a time has this index, or 0. It is recent while the timeout runs. */
     uint64_t last;
     struct rguard_timeout recent;
