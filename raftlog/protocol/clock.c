@@ -27,6 +27,12 @@ enum { ASK = 1, ANSWER = 2, BODY_BYTES = 24 };
 /* No clock shows a later time than this, so sums of times cannot overflow. */
 #define LATEST_MS (UINT64_C(1) << 62)
 
+void rguard__clock_keep(struct rguard_peers *ps, bool has_late_floor)
+{
+    ps->clock.is_kept = true;
+    ps->clock.has_late_floor = has_late_floor;
+}
+
 /* ---- the wall clocks ------------------------------------------------------------------------- */
 
 bool rguard__majority_clock(int64_t *clocks, unsigned n, unsigned voters,

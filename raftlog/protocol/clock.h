@@ -48,6 +48,8 @@ struct rguard_clock_range
  * those. Returns false if they are too few. */
 bool rguard__majority_clock(int64_t *clocks, unsigned n, unsigned voters,
                             struct rguard_clock_range *out);
+/* Lets this member keep the clock from now on. The field of the same name explains @has_late_floor. */
+void rguard__clock_keep(struct rguard_peers *ps, bool has_late_floor);
 /* Returns the cluster's time in ms since 1970, or 0 while this member does not know it. It is at least @floor_ms, which
  * is a time that the log has shown. On a leader it never goes back. */
 int64_t rguard__clock_read(struct rguard_peers *ps, int64_t floor_ms);

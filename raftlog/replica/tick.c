@@ -76,7 +76,6 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__submits_tick(rep);
     (void)rguard__propose_after_restore(rep); /* The next tick or proposal tries again. */
     rguard__clock_tick(&rep->peers);
-    rguard__stamps_tick(rep);
     rguard__snapshot_resume(rep);
     snapshot_for_failpoint(rep);
     rguard__snapshot_request_process(rep);

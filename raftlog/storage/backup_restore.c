@@ -18,10 +18,10 @@
  * Invariant: the file `restoring` exists before any other, and until all others are durable. No
  * node starts while it exists. */
 #include "guard/support/testing.h"
-#include "raftlog/apply/stamp.h"
 #include "raftlog/node/address.h"
 #include "raftlog/node/peer_list.h"
 #include "raftlog/node/restore_mark.h"
+#include "raftlog/node/stamp.h"
 #include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/group.h"
 #include "wal/disk/data_dir.h"

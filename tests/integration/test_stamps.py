@@ -264,7 +264,8 @@ class Reading(StampTest):
     def test_a_restored_quorum_has_a_time_without_a_stamp_in_its_log(self):
         nodes = self.found(3, **TIME)
         nodes[0].write(5)
-        index = re.search(r"up to entry (\d+)", self.shell(f"rguard-member {nodes[0].address} snapshot {nodes[0].id}"))[1]
+        said = self.shell(f"rguard-member {nodes[0].address} snapshot {nodes[0].id}")
+        index = re.search(r"up to entry (\d+)", said)[1]
         self.shell(f"rguard-backup save {nodes[0].dir} one")
         self.cluster.kill()
         given = ""
@@ -331,16 +332,13 @@ class Clocks(StampTest):
         self.assertIn("time_off", node.troubles())
 
     def test_a_leader_that_starts_with_its_clock_ahead_never_stamps_it(self):
-        def holds(off):
-            wrong, right, _ = self.found(3, off, **TIME)
-            self.cluster.kill()
-            self.cluster.start(wrong, **TIME, RGUARD_FAILPOINTS="raftlog/clock=return")
-            self.cluster.start(right, **TIME)
-            self.cluster.lead(wrong)
-            is_right = self.has_right_time(wrong) and wrong.state("highest_ms") <= now_ms() + 1000
-            self.cluster.kill()
-            return is_right
-        self.only_with("stamp_clocks", holds)
+        wrong, right, _ = self.found(3, **TIME)
+        self.cluster.kill()
+        self.cluster.start(wrong, **TIME, RGUARD_FAILPOINTS="raftlog/clock=return")
+        self.cluster.start(right, **TIME)
+        self.cluster.lead(wrong)
+        self.assertTrue(self.has_right_time(wrong))
+        self.assertLessEqual(wrong.state("highest_ms"), now_ms() + 1000)
 
     def test_a_clock_that_jumps_is_outvoted_even_by_a_member_that_has_died(self):
         leader, other, dead = self.found(3, **TIME)

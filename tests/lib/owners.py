@@ -18,6 +18,7 @@ OWNERS = {
     "node": "node/",
     "node.engine_waits_at": "replica/catch_up",
     "node.divergence": "replica/recovery/",
+    "node.has_stamps": "replica/time/",
     "node.damage": "replica/recovery/",
     "node.repaired": "replica/recovery/",
     "node.restarts": "replica/recovery/",

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog/apply/stamp.h"
+#include "raftlog/node/stamp.h"
 #include "raftlog/protocol/protocol.h"
 
 static void begin_with_state(struct world *w);

@@ -34,7 +34,7 @@ struct rguard_reading rguard__reading_of(const rguard_replica *rep)
                                    rguard__marker(&rep->node, RGUARD_MARKER_UNTIMED)};
 }
 
-int rguard__reading_check(const rguard_replica *rep, char *errmsg, size_t errmsg_cap)
+int rguard__reading_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
 {
     const uint64_t timed = rguard__reading_of(rep).timed, untimed = rguard__reading_of(rep).untimed;
     if (timed != 0 && timed != own_setting(rep)) {
@@ -51,6 +51,7 @@ int rguard__reading_check(const rguard_replica *rep, char *errmsg, size_t errmsg
             "raise version and stamp_version, or time_version for RocksDB, to at least %" PRIu64,
             rep->node.opt.dir, untimed);
     }
+    rep->node.has_stamps = timed != 0;
     return 0;
 }
 
@@ -64,7 +65,7 @@ static void record(rguard_replica *rep, const char *marker, uint64_t number)
 
 void rguard__reading_has_time(rguard_replica *rep)
 {
-    rep->peers.has_stamps = true;
+    rep->node.has_stamps = true;
     record(rep, RGUARD_MARKER_TIMED, own_setting(rep));
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file decides which entries get a time from their leader. apply/stamp.h has the format.
+/* This file decides which entries get a time from their leader. node/stamp.h has the format.
  *
  * Stamps begin with the first entry of a new cluster, and in any other with the first that needs engine.stamp_version.
  * Each later command is raised to that version. A query has the time of the last entry, so the leader of a service
@@ -22,7 +22,7 @@
 
 void rguard__keep_cluster_time(rguard_replica *rep)
 {
-    rep->peers.clock.is_kept = rep->peers.clock.has_late_floor = true;
+    rguard__clock_keep(&rep->peers, true);
 }
 
 int64_t rguard__cluster_time_ms(rguard_replica *rep, int64_t floor_ms)
@@ -63,7 +63,7 @@ static void search_log(rguard_replica *rep)
         return;
     }
     *s = (struct rguard_stamps){.term = rguard__term(rep->raft), .rejected = s->rejected};
-    rep->peers.read_index.inherited = rguard__log_last(rep->raft);
+    s->inherited = rguard__log_last(rep->raft);
     const bool has_state = rguard__snapshot_index(rep->raft) != 0 ||
                            rguard__marker(&rep->node, RGUARD_MARKER_FOUNDER) != 0;
     s->is_new = !find_last_command(rep) && !has_state;
@@ -89,7 +89,7 @@ static uint64_t other_reader(const rguard_replica *rep)
 /* Tells whether every command that this leader proposes gets a time. */
 static bool have_begun(const rguard_replica *rep)
 {
-    return rep->peers.has_stamps || (are_asked_for(rep) && other_reader(rep) == 0);
+    return rep->node.has_stamps || (are_asked_for(rep) && other_reader(rep) == 0);
 }
 
 uint64_t rguard__stamps_await(const rguard_replica *rep)
@@ -137,7 +137,7 @@ int rguard__give_time(rguard_replica *rep, struct rguard_content *c)
     /* A member with the same settings has this version. */
     c->version = (uint16_t)MAX(c->version, e->stamp_version);
     /* Stamps begin without a command that asks for them. Only a version keeps the earlier program from this log on 0.9. */
-    if (!rep->peers.has_stamps && !rep->stamps.is_new && are_asked_for(rep) &&
+    if (!rep->node.has_stamps && !rep->stamps.is_new && are_asked_for(rep) &&
         c->len + rguard__head_bytes(e, true) <= rep->node.opt.max_entry_bytes) {
         c->version = (uint16_t)MAX(c->version, common_version(rep));
     }
@@ -151,7 +151,7 @@ void rguard__stamp_proposed(rguard_replica *rep, const struct rguard_content *c)
     s->is_new = s->is_restored = false;
     if (c->time_ms != 0) {
         RGUARD_TEST_ASSERT(rguard__wants_time(&rep->apply.engine, c->version));
-        rep->peers.has_stamps = true; /* The entry may be staged, and is recorded only later. */
+        rep->node.has_stamps = true; /* The entry may be staged, and is recorded only later. */
         s->last = rguard__last_proposed(&rep->libraft);
         rguard__timeout_start(&s->recent, rguard__now(&rep->node), rep->node.opt.election_ms);
     }
@@ -194,39 +194,40 @@ int rguard__time_obstacle(rguard_replica *rep)
 
 void rguard__stamps_process(rguard_replica *rep)
 {
-    struct rguard_read_index *ri = &rep->peers.read_index;
-    if (!leads_with_time(rep)) {
-        return;
-    }
-    search_log(rep);
-    ri->needs_time = rguard__advances_time(rep) && !RGUARD_TEST_OFF("read_time");
-    if (ri->last_arrival == 0 || rguard__state_is_timely(&rep->peers, ri->last_arrival)) {
-        ri->last_arrival = 0;
-        return;
-    }
-    /* An entry that is under way may do, and nothing piles up behind one that cannot be committed. */
-    if (rguard__engine_index(&rep->node, rep->raft) >= rep->stamps.last &&
-        rguard__time_obstacle(rep) == 0) {
-        rguard__propose_time(rep);
+    if (leads_with_time(rep)) {
+        search_log(rep);
+        const bool is_needed = rguard__advances_time(rep) && !RGUARD_TEST_OFF("read_time");
+        rguard__reads_need_time(&rep->peers, is_needed, rep->stamps.inherited);
     }
 }
 
-void rguard__stamps_tick(rguard_replica *rep)
+static bool is_due_for_read(rguard_replica *rep)
 {
-    if (!leads_with_time(rep) || RGUARD_TEST_OFF("idle_time")) {
-        return;
-    }
-    search_log(rep);
-    if (!rguard__advances_time(rep) || rguard__drains(rep->monitor.requests) ||
-        rguard__timeout_runs(&rep->stamps.recent, rguard__now(&rep->node))) {
-        return;
+    /* An entry that is under way may do, and nothing piles up behind one that cannot be committed. */
+    return rguard__read_lacks_time(&rep->peers) &&
+           rguard__engine_index(&rep->node, rep->raft) >= rep->stamps.last &&
+           rguard__time_obstacle(rep) == 0;
+}
+
+static bool is_due_when_idle(rguard_replica *rep)
+{
+    if (rguard__timeout_runs(&rep->stamps.recent, rguard__now(&rep->node)) ||
+        rguard__drains(rep->monitor.requests) || RGUARD_TEST_OFF("idle_time")) {
+        return false;
     }
     /* Nothing piles up behind an entry that cannot be committed or applied. */
     if (rguard__engine_index(&rep->node, rep->raft) != rguard__last_proposed(&rep->libraft)) {
-        return;
+        return false;
     }
     /* The last space of a disk is for commands, which may free some, and for reads. */
-    if (!may_fail_again(rep) && rguard__disk_is_ample(rep)) {
-        rguard__propose_time(rep);
+    return !may_fail_again(rep) && rguard__disk_is_ample(rep);
+}
+
+bool rguard__time_is_due(rguard_replica *rep)
+{
+    /* This replica may have been elected since its log was searched. */
+    if (!leads_with_time(rep) || rep->stamps.term != rguard__term(rep->raft)) {
+        return false;
     }
+    return rguard__advances_time(rep) && (is_due_for_read(rep) || is_due_when_idle(rep));
 }

@@ -6,8 +6,8 @@
 #ifndef RGUARD_RAFTLOG_REPLICA_TIME_STAMPS_H
 #define RGUARD_RAFTLOG_REPLICA_TIME_STAMPS_H
 
-#include "raftlog/apply/stamp.h"
 #include "raftlog/node/reading.h"
+#include "raftlog/node/stamp.h"
 #include "raftlog/node/timeout.h"
 
 /* This struct is what a leader remembers about the time of commands. */
@@ -16,6 +16,7 @@ struct rguard_stamps
     /* The log has been searched for its last command in this term. That has the time @floor_ms, or 0. */
     uint64_t term;
     int64_t floor_ms;
+    uint64_t inherited; /* The log ended at this entry then. */
     /* The first is true if the cluster has had no command and no imported state, the second if none since a restore. */
     bool is_new, is_restored;
     /* This leader's last entry with a time has this index, or 0. It is recent while the timeout runs. */
@@ -38,10 +39,10 @@ void rguard__time_rejected(rguard_replica *rep, uint64_t index);
 bool rguard__advances_time(const rguard_replica *rep);
 /* Returns why it cannot append one now: -ENOSPC, or RGUARD_EBLOCKED if the engine may fail on it. Otherwise returns 0. */
 int rguard__time_obstacle(rguard_replica *rep);
-/* Proposes such an entry if a read needs it. Call it in each pass of a loop step, before reads are answered. */
+/* Tells the read index whether reads need one. Call it in each pass of a loop step, before reads are answered. */
 void rguard__stamps_process(rguard_replica *rep);
-/* Proposes one if the leader is idle. Call it at every tick. */
-void rguard__stamps_tick(rguard_replica *rep);
+/* Tells whether to propose one now: for a read, or because the leader is idle. */
+bool rguard__time_is_due(rguard_replica *rep);
 /* Returns the member for whose settings the stamps of this leader wait, or 0. */
 uint64_t rguard__stamps_await(const rguard_replica *rep);
 
@@ -49,8 +50,8 @@ uint64_t rguard__stamps_await(const rguard_replica *rep);
 
 /* Returns the directory's record. */
 struct rguard_reading rguard__reading_of(const rguard_replica *rep);
-/* Returns RGUARD_EREFUSED, with a message, if the engine would read the directory's log differently than it was read. */
-int rguard__reading_check(const rguard_replica *rep, char *errmsg, size_t errmsg_cap);
+/* Takes that record up. Returns RGUARD_EREFUSED, with a message, if the engine would read the log differently. */
+int rguard__reading_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
 /* Records how these @n @entries, which go to the log, are read. */
 void rguard__reading_note(rguard_replica *rep, const struct raft_entry *entries, unsigned n);
 /* Records that the log has a command with a time. */

@@ -13,7 +13,7 @@
 #ifndef RGUARD_RAFTLOG_TOOL_BACKUP_TIMES_H
 #define RGUARD_RAFTLOG_TOOL_BACKUP_TIMES_H
 
-#include "raftlog/apply/stamp.h"
+#include "raftlog/node/stamp.h"
 #include "raftlog/storage/backup_file.h"
 
 /* ---- times.c --------------------------------------------------------------------------------- */

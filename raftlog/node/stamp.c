@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file reads and writes the stamps of a command. stamp.h has their format. */
-#include "raftlog/apply/stamp.h"
+#include "raftlog/node/stamp.h"
 
 #include "guard/support/testing.h"
 

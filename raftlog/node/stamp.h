@@ -10,8 +10,8 @@
  * No UTF-8 text has the first two bytes of the tag, and few numbers do.
  *
  * Invariant: the stamps of an entry follow from its bytes and from the engine's settings, never from a state. */
-#ifndef RGUARD_RAFTLOG_APPLY_STAMP_H
-#define RGUARD_RAFTLOG_APPLY_STAMP_H
+#ifndef RGUARD_RAFTLOG_NODE_STAMP_H
+#define RGUARD_RAFTLOG_NODE_STAMP_H
 
 #include "raftlog/node/node.h"
 
