@@ -15,12 +15,13 @@
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3),
 ##                    and under three lasting loads (BENCH='--only lasting' or '--only store' for one part);
 ##                    BENCH='--only faults --beside BUILD' times the way back from faults, in turns with another build
+## make bench-facade  each call of rocks::DB and of the adapter, beside plain RocksDB (BENCH=MultiGet for some rows; 2 minutes)
 ## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes),
 ##                    and the slowest restart in a cycle of snapshots (8 more; BENCH='--rows restarts' or 'stops' for one)
 ## make bench-submit  the section service of bench-cluster alone: a filled store, leader and follower, a slow link (90 seconds)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
-.PHONY: benchmarks bench bench-cluster bench-disk bench-etcd bench-heap bench-pauses bench-submit compare
+.PHONY: benchmarks bench bench-cluster bench-disk bench-etcd bench-facade bench-heap bench-pauses bench-submit compare
 
 BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay $(B)/bin/rguard-bench-floor $(B)/bin/rguard-bench-table
 benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(BENCH_TOOLS)
@@ -108,6 +109,16 @@ benchmarks: $(call have,rocksdb/c.h,$(B)/bin/rguard-bench-disk)
 bench-disk: $(BUILD)/has-diskbench
 	+@$(PARALLEL) $(addprefix $(B)/,bin/rguard-bench-disk bin/rguard-member librguard-heap.so)
 	python3 -B tests/bench/disk/run.py --build $(B) $(SIZE:%=--size %) $(VOTERS:%=--voters %) $(BENCH)
+
+$(B)/bin/rguard-bench-facade: $(B)/obj/tests/bench/facade/bench.cpp.o $(B)/libraftguard.a
+	$(call link,$(ROCKSDB_LIBS))
+benchmarks: $(call have,rocksdb/c.h,$(B)/bin/rguard-bench-facade)
+
+bench-facade: $(BUILD)/has-rocksdb
+	+@$(PARALLEL) $(B)/bin/rguard-bench-facade
+	rm -rf $(BUILD)/$@
+	$(B)/bin/rguard-bench-facade $(BUILD)/$@ $(BENCH) | tee $(BUILD)/$@.md
+	@[ "$$(tail -n 1 $(BUILD)/$@.md)" = done ]
 
 bench-submit: $(BUILD)/has-cluster
 	+@$(PARALLEL) $(B)/bin/rguard-bench-table $(B)/bin/rguard-bench-delay

@@ -3,6 +3,7 @@
  * last line is "works" if that has passed.
  *
  *     usage: rocksdb-facade CASE [SEED COMMANDS] */
+#include "rocksdb_families.hpp"
 #include "rocksdb_lone_engine.hpp"
 #include "rocksdb_random_calls.hpp"
 
@@ -375,8 +376,80 @@ void is_dead(rocksdb::Iterator &pair)
 {
     REQUIRE(!pair.Valid() && pair.key().empty() && pair.value().empty());
     pair.Next();
+    REQUIRE(refuses(pair.Refresh(), "Iterator"));
     pair.SeekToFirst();
     REQUIRE(!pair.Valid() && refuses(pair.status(), "Iterator"));
+}
+
+void refreshes()
+{
+    Member member("first");
+    member.run([&] {
+        rocksdb::ReadOptions options;
+        REQUIRE(member.db.Put({}, "k", "old").ok());
+        options.snapshot = member.db.GetSnapshot();
+        const Iterator pair(member.db.NewIterator(options));
+        const auto first = [&] { return pair->SeekToFirst(), pair->value(); };
+        REQUIRE(member.db.Put({}, "k", "new").ok() && first() == "old");
+        REQUIRE(pair->Refresh().ok() && !pair->Valid() && first() == "new");
+#if RGUARD_ROCKSDB_SINCE(8, 7)
+        REQUIRE(pair->Refresh(options.snapshot).ok() && first() == "old");
+#endif
+        member.db.ReleaseSnapshot(options.snapshot);
+    });
+}
+
+/* Returns how often @body has compared two keys, in a command of a member that has 1,000 pairs. */
+size_t n_comparisons(const char *dir, const std::function<void(rocks::DB &)> &body)
+{
+    struct Counting : ByLength
+    {
+        int Compare(const Slice &a, const Slice &b) const override
+        {
+            count++;
+            return ByLength::Compare(a, b);
+        }
+        mutable std::atomic<size_t> count = 0;
+    };
+    static Counting order;
+    Member member;
+    member.store.setup.families[0].options.comparator = &order;
+    REQUIRE(member.start(dir));
+    member.run([&] {
+        for (int i = 1000; i < 2000; i++) {
+            REQUIRE(member.db.Put({}, std::to_string(i), "v").ok());
+        }
+    });
+    size_t counted = 0;
+    member.run([&] {
+        order.count = 0;
+        body(member.db);
+        counted = order.count;
+    });
+    return counted;
+}
+
+void cheap_ranges()
+{
+    const auto many = [](rocks::DB &db) {
+        std::string value;
+        for (int i = 3000; i < 5000; i += 2) {
+            REQUIRE(
+                db.DeleteRange({}, db.family(0), std::to_string(i), std::to_string(i + 1)).ok());
+        }
+        const Iterator pair(db.NewIterator({}));
+        for (pair->SeekToFirst(); pair->Valid(); pair->Next()) {
+            REQUIRE(db.Get({}, pair->key(), &value).ok());
+        }
+    };
+    const auto wide = [](rocks::DB &db) {
+        REQUIRE(db.DeleteRange({}, db.family(0), "1001", "1999").ok());
+        const Iterator pair(db.NewIterator({}));
+        REQUIRE((pair->Seek("1001"), pair->key() == "1999"));
+        REQUIRE((pair->Prev(), pair->key() == "1000"));
+    };
+    REQUIRE(n_comparisons("first", many) < 200000);
+    REQUIRE(n_comparisons("second", wide) < 500);
 }
 
 void kept_too_long()
@@ -463,8 +536,10 @@ void ignored_errors()
     const uint64_t digest = member.digest();
     rocksdb::ReadOptions careless;
     careless.verify_checksums = false;
+    std::vector<std::string> values;
     const std::function<void()> reads[] = {
         [&] { member.get("k", careless); },
+        [&] { REQUIRE(member.db.MultiGet(careless, {"before", "k"}, &values)[1].IsCorruption()); },
         [&] { Iterator(member.db.NewIterator(careless))->SeekToLast(); },
     };
     for (const auto &read : reads) {
@@ -634,6 +709,8 @@ int main(int argc, char **argv)
             {"refusals", refusals},
             {"bad_batches", bad_batches},
             {"kept_too_long", kept_too_long},
+            {"refreshes", refreshes},
+            {"cheap_ranges", cheap_ranges},
             {"owned_as_usual", owned_as_usual},
             {"ignored_errors", ignored_errors},
             {"frees_space", frees_space},

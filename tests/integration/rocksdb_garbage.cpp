@@ -420,6 +420,34 @@ void exception()
     require(member.n_pairs(1) == 0, "the next compaction drops it");
 }
 
+/* After the pairs have expired, nobody writes, flushes or compacts. */
+void idle(rocksdb::CompactionStyle style)
+{
+    Member &member = new_member();
+    for (auto &family : member.store.setup.families) {
+        family.options.disable_auto_compactions = false;
+        family.options.compaction_style = style;
+        family.options.periodic_compaction_seconds = 1;
+    }
+    member.started().apply("brief 100 a 1");
+    member.apply("lasting 100000 a 1");
+    member.flush();
+    expire(member);
+    const auto n_stored = [&] {
+        std::vector<rocksdb::LiveFileMetaData> tables;
+        member.real().GetLiveFilesMetaData(&tables);
+        uint64_t count = 0;
+        for (const auto &table : tables) {
+            const bool is_of_program = table.column_family_name != rocks::detail::OWN_FAMILY;
+            count += is_of_program ? table.num_entries - table.num_deletions : 0;
+        }
+        return count;
+    };
+    patiently([&] { return n_stored() == 2 ? 0 : RGUARD_ENOTNOW; });
+    require(member.get("lasting") == " a 1", "a live field");
+    member.store.close();
+}
+
 }  // namespace
 
 /* The linker gives these names their meaning. */
@@ -447,6 +475,8 @@ int main(int argc, char **argv)
             {"cache", cache},
             {"starved", starved_flush},
             {"record", record},
+            {"idle", [] { idle(rocksdb::kCompactionStyleLevel); }},
+            {"idle_universal", [] { idle(rocksdb::kCompactionStyleUniversal); }},
             {"exception", exception}};
         cases.at(argc > 1 ? argv[1] : "")();
         end("works");

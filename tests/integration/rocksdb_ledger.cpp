@@ -11,7 +11,7 @@
  *     fill F FIRST COUNT (numbered keys with 1,000 random bytes)  clear F FIRST END (erases each key)
  *     count F FIRST END    skips F FIRST END (the tombstones before the first pair)
  *     pop F FIRST END (erases the first pair)    compact 0 - - (in a query, only on that member)
- *     time 0 - -
+ *     time 0 - -       issue F - VALUE (puts it under the command's index, which it answers)
  *
  * A line with "V" is a command that needs the program's version.
  *
@@ -120,6 +120,9 @@ void take_step(rocks::Transaction &t, const Step &s)
         const string sum = std::to_string(stol(t.get(s.a, s.family).value_or("0")) + stol(s.b));
         t.put(s.a, sum, s.family);
         t.result += " " + sum;
+    } else if (s.verb == "issue") {
+        t.put(std::to_string(t.index()), s.b, s.family);
+        t.result += " " + std::to_string(t.index());
     } else if (s.verb == "grow") {
         const auto visit = [&](string_view key, string_view value) {
             t.put(string(key.substr(0, 2)) + "b", value, s.family);

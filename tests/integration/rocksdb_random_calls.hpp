@@ -197,17 +197,24 @@ class RandomCalls {
     void get_several()
     {
         const rocksdb::ReadOptions options = some_options();
-        const std::string bytes[3] = {some_key(), some_key(), some_key()};
-        const std::vector<Slice> keys(bytes, bytes + 3);
-        std::vector<std::string> values;
-        const auto statuses = db.MultiGet(options, handles, keys, &values);
-        rocksdb::PinnableSlice pinned[3];
-        rocksdb::Status of_pinned[3];
-        db.MultiGet(options, handles[favourite], 3, keys.data(), pinned, of_pinned);
+        const size_t n = below(10) == 0 ? 1 + below(80) : 3;
+        std::vector<std::string> bytes(n), values;
+        Handles of_keys(n);
+        for (size_t i = 0; i < n; i++) {
+            bytes[i] = some_key();
+            of_keys[i] = handles[some_family()];
+        }
+        const std::vector<Slice> keys(bytes.begin(), bytes.end());
+        const auto statuses = db.MultiGet(options, of_keys, keys, &values);
+        std::vector<rocksdb::PinnableSlice> pinned(2 * n);
+        std::vector<rocksdb::Status> of_pinned(2 * n);
+        db.MultiGet(options, handles[favourite], n, keys.data(), &pinned[0], &of_pinned[0]);
+        db.MultiGet(options, n, of_keys.data(), keys.data(), &pinned[n], &of_pinned[n]);
         text << "get several ";
-        for (size_t i = 0; i < 3; i++) {
+        for (size_t i = 0; i < n; i++) {
             print(keys[i], statuses[i], values[i]);
             print(keys[i], of_pinned[i], pinned[i]);
+            print(keys[i], of_pinned[n + i], pinned[n + i]);
         }
     }
 
@@ -271,7 +278,12 @@ class RandomCalls {
     {
         rocksdb::Iterator &pair = *walk.pair;
         text << "iterator " << walk.number << ' ';
-        if (!pair.Valid() || below(5) == 0) {
+        /* RocksDB 7 refreshes no iterator that has a snapshot, and none keeps its pinned keys. */
+        const bool refreshes = below(12) == 0 && !walk.options.snapshot && !walk.options.pin_data;
+        if (refreshes) {
+            text << "refresh " << pair.Refresh().ToString() << ' ';
+        }
+        if (refreshes || !pair.Valid() || below(5) == 0) {
             if (below(8) == 0) {
                 draw_bounds(walk);
             }

@@ -774,6 +774,10 @@ class RocksDB(Fixtures):
             self.opens_whole(fixture, "rocksdb-ledger", "families", host, self.FAMILIES,
                              "OK a=1 e=5 c=3 f=6 bb=2 d=4 g=7", outside=True)
 
+    def test_a_cluster_that_goes_on_with_the_indexes_of_an_earlier_one(self):
+        """Its log has the last of these commands, which a start applies again."""
+        self.opens_whole("offset", "rocksdb-ledger", "offset", 94, "R scan 1 - -", "OK 4=a 5=b 8=c 9=d", outside=True)
+
     def test_a_database_that_has_founded_its_cluster(self):
         self.opens_whole("61fd5466-rocksdb", "rocksdb-ledger", "imported", 46, self.FAMILIES,
                          "OK a=default b=2 a=blobs", outside=True)

@@ -40,6 +40,12 @@ class Facade(unittest.TestCase):
     def test_iterators_and_snapshots_end_with_their_call(self):
         self.works("kept_too_long")
 
+    def test_a_refreshed_iterator_leaves_its_snapshot(self):
+        self.works("refreshes")
+
+    def test_reads_visit_neither_each_erased_range_nor_each_key_in_one(self):
+        self.works("cheap_ranges")
+
     def test_a_program_may_close_and_delete_it(self):
         self.works("owned_as_usual")
 

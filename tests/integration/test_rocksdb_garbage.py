@@ -215,5 +215,12 @@ class Traps(unittest.TestCase):
     def test_neither_the_record_nor_what_the_older_digest_reads_is_dropped(self):
         self.passes("record")
 
+    def test_periodic_compactions_drop_the_garbage_of_an_idle_database(self):
+        self.passes("idle")
+
+    @lengthy
+    def test_so_they_do_under_universal_compaction(self):
+        self.passes("idle_universal")
+
     def test_an_exception_drops_nothing(self):
         self.passes("exception")

@@ -20,6 +20,9 @@ from test_rocksdb_adapter import BRIEF, EVERYTHING, Ledger
 FOUNDS = "--founding from-state"
 SOME = "put 0 a 1  put 1 b 2  put 2 c 3  flush 0 - -  flush 2 - -  put 0 d 4 "
 SOME_PAIRS = "a=1 d=4 b=2 c=3"
+UNDECIDED = "begin 0 undecided - put 0 u 9 prepare 0 - -"
+FLUSHES = " flush 0 - - flush 1 - - flush 2 - - "
+ISSUE = "W issue 1 - x"
 MERGES = "merge_operator=stringappend"
 # This library kills the process before its KILL_AT-th sync, rename or removal in the folder "old".
 KILLS = """
@@ -106,6 +109,38 @@ class ImportTest(ClusterTest):
         self.assertEqual(self.outcome(node), pairs, node.log.read_text())
         return node
 
+    def earlier_cluster(self, flags="", **env):
+        """Leaves the database of a cluster in the folder, and returns the indexes that it has issued."""
+        Path("old").mkdir(exist_ok=True)
+        node = Ledger(self).start(flags, FOLDER=self.folder, **env)
+        issued = [int(node.answer(ISSUE)) for _ in range(12)]
+        node.stop()
+        return issued
+
+
+def random_steps(draw, families, kind, flaws):
+    """Returns what the old program does in one run. It has that @kind of transactions, or None."""
+    def changes(count, is_alone):
+        # Timestamps and the other write policies go with few kinds of writes.
+        is_free = is_alone and kind not in ("prepared", "unprepared") and "timestamps" not in flaws
+        weights = {"put": 200, "erase": 40, "cut": 3 * is_free, "flush": 5, "compact": 1, "note": 3 * is_free,
+                   "merge": 3 * ("merges" in flaws), "columns": 3 * ("columns" in flaws) * is_free}
+        for verb in draw.choices(list(weights), list(weights.values()), k=count):
+            key = draw.randrange(100, 100 + n_keys)
+            value = key + 9 if verb == "cut" else draw.randbytes(draw.randint(1, 90)).hex()
+            yield f"{verb} {0 if verb == 'merge' else draw.randrange(families)} {key} {value}"
+
+    n_keys, count = draw.choice((20, 200)), draw.choice((3, 60, 400))
+    if kind is None:
+        return " ".join(changes(count, True))
+    steps, has_phases = [], kind != "optimistic" and draw.random() < 0.6
+    while len(steps) < count:
+        steps += *changes(draw.randrange(3), True), f"begin 0 t{len(steps)} -", *changes(draw.randint(1, 20), False)
+        if has_phases and draw.random() < 0.7:
+            steps += ["prepare 0 - -"] + [f"flush {n} - -" for n in range(families) if draw.random() < 0.1]
+        steps.append(draw.choice(("commit 0 - -",) * 4 + ("rollback 0 - -",)))
+    return " ".join(steps)
+
 
 class RandomDatabases(ImportTest):
     def make(self, draw):
@@ -117,21 +152,24 @@ class RandomDatabases(ImportTest):
         either = draw.choice(("recycle_log_file_num=2", "wal_recovery_mode=kSkipAnyCorruptedRecords"))
         database = draw.sample((either, "wal_compression=kZSTD", "WAL_ttl_seconds=1000", "atomic_flush=true",
                                 "track_and_verify_wals_in_manifest=true", "max_open_files=20"), draw.randrange(3))
-        flaws = {flaw for flaw in ("merges", "forgets wal_dir", "db_paths", "bad block") if draw.random() < 0.15}
+        flaws = {flaw for flaw in ("merges", "forgets wal_dir", "db_paths", "bad block", "columns")
+                 if draw.random() < 0.1}
+        kind = draw.choice((None, None, None, "optimistic", "committed", "committed", "committed", "prepared", "unprepared"))
+        flaws |= {"policy"} if kind in ("prepared", "unprepared") else set()
+        flaws |= {"undecided"} if kind not in (None, "optimistic") and draw.random() < 0.15 else set()
+        flaws = {"timestamps"} if kind is None and draw.random() < 0.15 else flaws
         families, keeps_wal_dir = draw.randint(1, 3), draw.random() < 0.25 and "forgets wal_dir" not in flaws
         new = {"FAMILIES": str(families), "OPTIONS": ";".join(family),
                "DB_OPTIONS": ";".join(database + [self.wal_dir] * keeps_wal_dir)}
         old = new | {"OPTIONS": ";".join(filter(None, family + [MERGES] * ("merges" in flaws))),
                      "DB_OPTIONS": ";".join(database + [self.wal_dir] * (keeps_wal_dir or "forgets wal_dir" in flaws))}
         old |= {"DB_PATHS": str(Path("old/tables").resolve())} if "db_paths" in flaws else {}
+        old |= ({"TRANSACTIONS": kind} if kind else {}) | ({"STAMPS": "1"} if "timestamps" in flaws else {})
         for _ in range(draw.randint(1, 2)):
-            steps = []
-            for verb in draw.choices(("put", "erase", "cut", "flush", "compact", "merge"),
-                                     (200, 40, 3, 5, 1, 3 * ("merges" in flaws)), k=draw.choice((3, 60, 400))):
-                key = draw.randrange(100, 300)
-                value = key + 9 if verb == "cut" else draw.randbytes(draw.randint(1, 90)).hex()
-                steps.append(f"{verb} {0 if verb == 'merge' else draw.randrange(families)} {key} {value} ")
-            self.write("".join(steps) + draw.choice(("", "crash 0 - -")), **old)
+            self.write(random_steps(draw, families, kind, flaws) + draw.choice(("", " crash 0 - -")), **old)
+        if "undecided" in flaws:
+            flushes = "".join(f"flush {n} - - " for n in range(draw.choice((0, families))))
+            self.write(f"{UNDECIDED} {flushes} crash 0 - -", **old)
         if "bad block" in flaws:
             file = draw.choice(sorted(file for file, data in bytes_of().items() if data and (
                 file.suffix in (".sst", ".blob", ".log") or file.name.startswith("MANIFEST"))))
@@ -174,15 +212,14 @@ class RandomDatabases(ImportTest):
                     self.assertTrue(bytes_of() == before, "the refusal has changed the old files")
                 else:
                     self.assertEqual(found, [pairs] * size, flaws)
+                    self.assertTrue("bad block" in flaws or not flaws & {"undecided", "timestamps"}, flaws)
         self.assertGreater(min(counts[True], counts[False]), 0)
 
 
 class Kills(ImportTest):
-    def test_the_next_start_completes_an_import_that_is_killed_at_any_point(self):
-        """The old program reads its database until the adapter has added its family."""
+    def killed_foundings(self, **env):
+        """Yields each point of a founding from the present database, and a node that has been killed there."""
         self.assertEqual(run("cc -shared -fPIC -w -x c - -o kills.so", KILLS), (0, ""))
-        env, readable = {"DB_OPTIONS": self.wal_dir}, []
-        self.write(SOME, **env)
         shutil.copytree("old", "original")
         for point in itertools.count(1, 3 if BRIEF else 1):
             shutil.rmtree("old")
@@ -191,9 +228,24 @@ class Kills(ImportTest):
             self.launch(node, FOUNDS, FOLDER=self.folder, LD_PRELOAD="./kills.so", KILL_AT=str(point),
                         ASAN_OPTIONS="verify_asan_link_order=0", **env)
             if self.outcome(node) is not None:
+                self.assertGreater(point, 1)
                 node.kill()
-                break
+                return
             self.assertEqual(node.process.returncode, -signal.SIGKILL)
+            yield point, node
+
+    def test_a_founding_that_is_killed_repeats_no_index_of_the_earlier_cluster(self):
+        last = self.earlier_cluster()[-1]
+        for point, node in self.killed_foundings():
+            node.start(FOUNDS, FOLDER=self.folder)
+            self.assertGreater(int(node.answer(ISSUE)), last, point)
+            node.kill()
+
+    def test_the_next_start_completes_an_import_that_is_killed_at_any_point(self):
+        """The old program reads its database until the adapter has added its family."""
+        env, readable = {"DB_OPTIONS": self.wal_dir, "TRANSACTIONS": "committed"}, []
+        self.write(SOME + "begin 0 t - put 0 d 3 put 0 d 4 put 1 b 2 prepare 0 - - flush 1 - - commit 0 - -", **env)
+        for point, node in self.killed_foundings(**env):
             readable.append(self.old_pairs(**env))
             self.assertIn(readable[-1], (SOME_PAIRS, None), point)
             self.launch(node, FOUNDS, FOLDER=self.folder, **env)
@@ -221,6 +273,31 @@ class Advice(ImportTest):
         self.write("compact 0 - -", OPTIONS=MERGES)
         self.imports("a=1,2 d=4 e=5 b=2 c=3")
 
+    def test_a_merge_is_found_in_a_transaction(self):
+        for end in "commit 0 - -", "prepare 0 - - commit 0 - -":
+            shutil.rmtree("old", ignore_errors=True)
+            self.write(f"{SOME} begin 0 t - merge 0 a 2 {end} put 0 e 5", OPTIONS=MERGES, TRANSACTIONS="committed")
+            self.refuses(Ledger(self), "merge operands", FOUNDS)
+
+    def test_a_prepared_transaction_must_be_ended(self):
+        """The flushes leave it in a log that only a TransactionDB reads."""
+        for verdict, pairs in ("commit", "a=1 d=4 u=9 b=2 c=3"), ("rollback", SOME_PAIRS):
+            shutil.rmtree("old", ignore_errors=True)
+            self.write(SOME + UNDECIDED + FLUSHES + "crash 0 - -", TRANSACTIONS="committed")
+            self.refuses(Ledger(self), "prepared transaction.*commit or roll back", FOUNDS)
+            self.write(f"settle 0 {verdict} -", TRANSACTIONS="committed")
+            self.imports(pairs).kill()
+
+    def test_the_log_of_another_write_policy_must_be_flushed(self):
+        """In the first log, a replay would let a=0 hide a=1."""
+        overlapping = "begin 0 t - put 1 b 2 put 2 c 3 put 0 d 4 put 0 a 0 commit 0 - - put 0 a 1"
+        for policy, steps in itertools.product(("prepared", "unprepared"), (overlapping, SOME + UNDECIDED + FLUSHES)):
+            shutil.rmtree("old", ignore_errors=True)
+            self.write(steps + " crash 0 - -", TRANSACTIONS=policy)
+            self.refuses(Ledger(self), "only your program can replay.*write any key, and flush", FOUNDS)
+            self.write("settle 0 rollback - put 0 d 4" + FLUSHES, TRANSACTIONS=policy)
+            self.imports(SOME_PAIRS).kill()
+
     def test_tables_of_db_paths_must_be_moved(self):
         self.write(SOME, DB_PATHS="old/tables")
         self.refuses(Ledger(self), "db_paths.*move all tables", FOUNDS)
@@ -230,6 +307,8 @@ class Advice(ImportTest):
 
     def test_what_a_read_of_pairs_would_miss_is_refused(self):
         for steps, env, reason in (("columns 0 a 1", {}, "wide columns"), ("put 0 a 1", {"TTL": "1"}, "DBWithTTL"),
+                                   ("put 0 a 1", {"STAMPS": "1"}, "have timestamps"),
+                                   ("index 0 a - put 0 a 1", {}, "only your program can replay.*BlobIndex"),
                                    ("put 2 a 1", {"THIRD": "raftguard"}, "reserves"),
                                    ("put 2 a 1", {"THIRD": "other"}, "lacks a family")):
             shutil.rmtree("old", ignore_errors=True)
@@ -238,6 +317,61 @@ class Advice(ImportTest):
 
     def test_a_mistyped_folder_founds_nothing(self):
         self.refuses(Ledger(self), "odl has no database", FOUNDS, FOLDER="odl")
+
+
+class Indexes(ImportTest):
+    """A cluster that is founded from an earlier one's database goes on with its Transaction::index()."""
+
+    def test_they_rise_through_foundings_and_imports(self):
+        """Before the last founding, the old program has opened the database, which makes it foreign."""
+        issued = self.earlier_cluster(FAMILIES="2") + self.earlier_cluster(FOUNDS, FAMILIES="2")
+        self.write("put 0 a 1", THIRD="raftguard")
+        issued += self.earlier_cluster(FOUNDS, FAMILIES="2")
+        self.assertEqual(issued, sorted(set(issued)))
+
+    def test_only_an_earlier_cluster_leaves_an_offset(self):
+        def has_offset():
+            return "offset=" in self.old_pairs(THIRD="raftguard")
+
+        self.write("put 0 a 1", FAMILIES="2")
+        self.earlier_cluster(FOUNDS, FAMILIES="2")
+        self.assertFalse(has_offset())
+        self.earlier_cluster(FOUNDS, FAMILIES="2")
+        self.assertTrue(has_offset())
+
+    def test_they_are_the_same_on_all_members_after_a_kill_a_rebuild_and_a_restore(self):
+        issued, nodes = self.earlier_cluster(), [Ledger(self, id) for id in (1, 2, 3)]
+
+        def issue(*members):
+            issued.extend(int(node.answer(ISSUE)) for node in members)
+            self.assertEqual(issued, sorted(set(issued)))
+            for node in members:
+                self.assertLessEqual({f"{index}=x" for index in issued}, set(node.answer("R scan 1 - -").split()))
+
+        def start(node):
+            is_first = node is nodes[0]
+            node.start(NO_WATCHDOG + FOUNDS * is_first, peers(nodes), FOLDER=self.folder if is_first else None)
+
+        for node in nodes:
+            start(node)
+        issue(*nodes)
+        for node in nodes[:2]:
+            node.kill()
+            start(node)
+            issue(*nodes)
+        nodes[2].snapshot()
+        nodes[2].kill()
+        shutil.rmtree(f"{nodes[2].port}/db")
+        start(nodes[2])
+        issue(*nodes)
+        self.assertEqual(run(f"rguard-backup save {nodes[2].port} backup")[0], 0)
+        for node in nodes:
+            self.assertNotRegex(node.log.read_text(), "diverge")
+            node.kill()
+        restored = Ledger(self)
+        said = run(f"rguard-backup restore backup {restored.port} --id 1 {peers([restored])}")
+        self.assertEqual(said[0], 0, said)
+        issue(restored.start())
 
 
 class Ownership(ImportTest):

@@ -140,6 +140,31 @@ class Example(Rolling):
     def test_a_new_cluster_can_go_back_to_0_9(self) -> None:
         self.goes_back(release("0.9") / "bin/example-rocksdb", BIN / "example-rocksdb")
 
+    @lengthy
+    def test_0_9_drops_out_of_a_cluster_whose_indexes_it_would_repeat(self) -> None:
+        """That cluster is founded from an earlier one's database. It keeps its data, and the member can return."""
+        old, new = release("0.9") / "bin/example-rocksdb", BIN / "example-rocksdb"
+        self.found(old)
+        for node in self.nodes:
+            node.stop()
+        shutil.move(self.folder(self.nodes[0]), "earlier")
+        self.nodes = founder, _, last = [MainNode(self, id) for id in (1, 2, 3)]
+        shutil.copytree("earlier", self.folder(founder))
+        founder.program = str(new)
+        founder.start(NO_WATCHDOG + "--election 1000 --digest-every 16 --founding from-state", peers(self.nodes))
+        for node in self.nodes[1:]:
+            self.start(node, new)
+        self.check()
+        with self.load():
+            last.stop()
+            self.start(last, old)
+            until(lambda: "its digest differs" in last.log.read_text(), "a refusal of the snapshot")
+        self.assertIsNone(self.keys(last))
+        last.stop()
+        self.start(last, new)
+        for node in self.nodes:
+            self.assertEqual(set(self.acknowledged) - set(until(lambda: self.keys(node), "its keys")), set())
+
 
 @lengthy
 class Ledger(Rolling):

@@ -69,7 +69,20 @@ struct Changes
 
     uint64_t name_hash;
     Keys keys;
+    /* The digest counts the ranges as they were given. */
     std::vector<ErasedRange> ranges;
+
+    Changes(uint64_t hash_of_name, Order order, std::pmr::memory_resource *memory)
+        : name_hash(hash_of_name), keys(order, memory), pieces(order, memory)
+    {
+    }
+
+    void clear()
+    {
+        keys.clear();
+        ranges.clear();
+        pieces.clear();
+    }
 
     void write(std::string_view key, Value value, Moment now)
     {
@@ -93,6 +106,7 @@ struct Changes
             }
         }
         ranges.push_back({first, end, now});
+        add_pieces(ranges.back());
     }
 
     /* Returns the write of @key that is seen at @moment, or null. */
@@ -105,10 +119,20 @@ struct Changes
     /* Tells whether a range that was erased up to @moment has @key. */
     bool has_erased(std::string_view key, Moment moment) const
     {
-        const Order less = keys.key_comp();
-        return std::any_of(ranges.begin(), ranges.end(), [&](const ErasedRange &range) {
-            return range.since <= moment && !less(key, range.first) && less(key, range.end);
-        });
+        const ErasedRange *piece = next_piece(key, true);
+        return piece != nullptr && piece->since <= moment && keys.key_comp()(key, piece->end);
+    }
+
+    /* Returns the erased piece that has @key, or else the next in the given direction, or null. It stays valid and
+     * unchanged until clear(). */
+    const ErasedRange *next_piece(std::string_view key, bool backward) const
+    {
+        const auto after = pieces.upper_bound(key);
+        const ErasedRange *before = after != pieces.begin() ? &std::prev(after)->second : nullptr;
+        if (backward || (before != nullptr && keys.key_comp()(key, before->end))) {
+            return before;
+        }
+        return after != pieces.end() ? &after->second : nullptr;
     }
 
     /* Calls @visit with each key that a commit must change, and its value. */
@@ -123,6 +147,30 @@ struct Changes
     }
 
   private:
+    /* These pieces cover the same keys as the ranges, but do not overlap. Each has the moment in which it was
+     * first erased. */
+    std::pmr::map<std::string_view, ErasedRange, Order> pieces;
+
+    /* Fills the gaps that the pieces leave in the @rest of a range. */
+    void add_pieces(ErasedRange rest)
+    {
+        const Order less = keys.key_comp();
+        auto next = pieces.upper_bound(rest.first);
+        if (next != pieces.begin()) {
+            rest.first = std::max(rest.first, std::prev(next)->second.end, less);
+        }
+        for (; next != pieces.end() && less(next->first, rest.end); ++next) {
+            if (less(rest.first, next->first)) {
+                pieces.try_emplace(next, rest.first,
+                                   ErasedRange{rest.first, next->first, rest.since});
+            }
+            rest.first = next->second.end;
+        }
+        if (less(rest.first, rest.end)) {
+            pieces.try_emplace(next, rest.first, rest);
+        }
+    }
+
     void replace(Version &latest, Version next)
     {
         next.older = latest.older;

@@ -14,6 +14,23 @@
 
 namespace raftguard::rocks::detail {
 
+/* A lookup is the read of one key. If that has a value, @value gets it. */
+struct Lookup
+{
+    std::string_view key;
+    size_t family;
+    std::string *value;
+    bool is_found = false;
+
+    void complete(Value found)
+    {
+        is_found = found.has_value();
+        if (found) {
+            *value = *found;
+        }
+    }
+};
+
 /* A source is all that one command or query reads from. */
 struct Source
 {
@@ -44,36 +61,49 @@ struct Source
         return {database.setup.families[family].options.comparator};
     }
 
-    /* Tells whether @key has a value at @moment, and if so gives it to @value. */
-    bool find(std::string_view key, size_t family, Moment moment, std::string &value)
+    /* Tells whether the key of @lookup has a value at @moment. */
+    bool find(Lookup lookup, Moment moment)
     {
-        if (const Changes *own = changes_of(family)) {
-            if (const Version *written = own->find(key, moment)) {
-                value = written->value.value_or("");
-                return written->value.has_value();
+        if (rocksdb::ColumnFamilyHandle *handle = find_unless_stored(lookup, moment)) {
+            return is_found(database.db->Get(reading, handle, lookup.key, lookup.value));
+        }
+        return lookup.is_found;
+    }
+
+    /* Does the same for all @lookups. One call of RocksDB reads their stored keys, and so each block only once. */
+    void find_all(std::vector<Lookup> &lookups, Moment moment)
+    {
+        std::vector<Lookup *> asked;
+        std::vector<rocksdb::ColumnFamilyHandle *> handles;
+        std::vector<Slice> keys;
+        std::vector<rocksdb::PinnableSlice> values;
+        const auto reserve = [&](auto &...lists) { (lists.reserve(lookups.size()), ...); };
+        reserve(asked, handles, keys, values);
+        for (Lookup &lookup : lookups) {
+            if (rocksdb::ColumnFamilyHandle *handle = find_unless_stored(lookup, moment)) {
+                asked.push_back(&lookup);
+                handles.push_back(handle);
+                keys.emplace_back(lookup.key);
+                values.emplace_back(lookup.value);
             }
-            if (own->has_erased(key, moment)) {
-                return false;
+        }
+        std::vector<Status> statuses(asked.size());
+        database.db->MultiGet(reading, asked.size(), handles.data(), keys.data(), values.data(),
+                              statuses.data());
+        for (size_t i = 0; i < asked.size(); i++) {
+            asked[i]->is_found = is_found(statuses[i]);
+            /* The program gets a copy, because it may keep the value for longer than the database lives. */
+            if (asked[i]->is_found && values[i].IsPinned()) {
+                asked[i]->value->assign(values[i].data(), values[i].size());
             }
         }
-        before_read(&key);
-        rocksdb::ColumnFamilyHandle *handle = database.handles[family];
-        if (handle == nullptr || database.is_reserved(key, family)) {
-            return false;
-        }
-        const Status status = database.db->Get(reading, handle, key, &value);
-        if (status.IsNotFound()) {
-            return false;
-        }
-        check(status);
-        return true;
     }
 
     /* Lets a command see the earlier commits of @key, or of any keys if that is null. A query has a snapshot,
      * and sees them already. */
     void before_read(const std::string_view *key)
     {
-        if (reading.snapshot == nullptr) {
+        if (is_of_command()) {
             check(catching([&] { database.before_read(key); }));
         }
     }
@@ -105,12 +135,49 @@ struct Source
         const char *text = "raftguard fails this command or query";
         return error == RGUARD_ECORRUPT ? Status::Corruption(text) : Status::IOError(text);
     }
+
+  private:
+    /* Returns the handle with which RocksDB must be asked, or else completes @lookup and returns null. */
+    rocksdb::ColumnFamilyHandle *find_unless_stored(Lookup &lookup, Moment moment)
+    {
+        if (const Changes *own = changes_of(lookup.family)) {
+            const Version *written = own->find(lookup.key, moment);
+            if (written != nullptr || own->has_erased(lookup.key, moment)) {
+                lookup.complete(written != nullptr ? written->value : Value());
+                return nullptr;
+            }
+        }
+        if (is_of_command()) {
+            if (const Value kept = database.batched_value(lookup.family, lookup.key)) {
+                lookup.complete(kept);
+                return nullptr;
+            }
+        }
+        before_read(&lookup.key);
+        return database.is_reserved(lookup.key, lookup.family)
+                   ? nullptr
+                   : database.handles[lookup.family].load();
+    }
+
+    bool is_of_command() const
+    {
+        return reading.snapshot == nullptr;
+    }
+
+    bool is_found(const Status &of_read)
+    {
+        if (of_read.IsNotFound()) {
+            return false;
+        }
+        check(of_read);
+        return true;
+    }
 };
 
 /* A cursor walks over the pairs of one family, as they are at one moment.
  *
  * Invariant: both the stored and the own position are at the present pair, or beyond it in the direction of
- * the walk. So a change of direction seeks again. */
+ * the walk. So a change of direction seeks again, where a position is beyond it. */
 class Cursor
 {
   public:
@@ -162,12 +229,22 @@ class Cursor
         }
     }
 
+    /* Lets the next seek() see the pairs of another moment. The stored ones are the same at all. */
+    void refresh(Moment seen_at)
+    {
+        moment = seen_at;
+    }
+
     /* Goes from the present pair to its neighbour. */
     void step(bool backward)
     {
         if (backward != is_backward) {
             is_backward = backward;
-            return go_to(std::string(key()), false);
+            /* The own position's key stays valid, since it lies in the command's memory. */
+            if (at == At::OWN) {
+                return go_to(key(), false);
+            }
+            seek_own(key(), false);
         }
         std::exchange(at, At::NOTHING) == At::OWN ? advance_own() : advance_stored();
         settle();
@@ -180,7 +257,7 @@ class Cursor
 
     std::string_view key() const
     {
-        return at == At::OWN ? own->first : stored->key().ToStringView();
+        return at == At::OWN ? own->first : stored_key;
     }
 
     std::string_view value() const
@@ -193,7 +270,7 @@ class Cursor
 
     Source &source;
     const size_t family;
-    const Moment moment;
+    Moment moment;
     const Order less;
     const Changes *const changes;
     rocksdb::ReadOptions reading;
@@ -201,9 +278,13 @@ class Cursor
     Slice lower, upper;
     /* This is null before the first seek, and for a family that does not exist yet. */
     std::unique_ptr<rocksdb::Iterator> stored;
+    bool has_stored = false;
+    std::string_view stored_key;
     /* The end of the map stands for no key, in both directions. */
     Changes::Keys::const_iterator own;
     std::string_view own_value;
+    /* Once it is known, this is the next erased piece that the stored position has not passed, or null. */
+    std::optional<const ErasedRange *> piece;
     At at = At::NOTHING;
     bool is_backward = false;
     /* RocksDB counts the tombstones that this thread steps over, and so many were this cursor's. */
@@ -229,9 +310,7 @@ class Cursor
         if (stored) {
             seek_stored(target, is_included);
         }
-        if (changes != nullptr) {
-            seek_own(target, is_included);
-        }
+        seek_own(target, is_included);
         settle();
     }
 
@@ -240,21 +319,18 @@ class Cursor
     {
         for (;;) {
             const Version *written = next_own_version();
-            const bool has_stored = stored && stored->Valid();
-            const std::string_view key = has_stored ? stored->key().ToStringView() : "";
-            if (has_stored && (written == nullptr || precedes(key, own->first))) {
-                if (!is_hidden(key)) {
-                    at = At::STORED;
-                    return;
+            if (has_stored && (written == nullptr || precedes(stored_key, own->first))) {
+                if (skips_hidden(stored_key)) {
+                    continue;
                 }
-                advance_stored();
-                continue;
+                at = At::STORED;
+                return;
             }
             if (written == nullptr) {
                 return;
             }
             /* The command has replaced or erased the stored pair. */
-            if (has_stored && key == own->first) {
+            if (has_stored && stored_key == own->first) {
                 advance_stored();
             }
             if (written->value) {
@@ -279,7 +355,10 @@ class Cursor
         const uint64_t before = thread_skipped;
         move();
         n_skipped += thread_skipped - before;
-        if (!stored->Valid()) {
+        has_stored = stored->Valid();
+        if (has_stored) {
+            stored_key = stored->key().ToStringView();
+        } else {
             source.check(stored->status());
         }
     }
@@ -290,7 +369,7 @@ class Cursor
             return move_stored([&] { is_backward ? stored->SeekToLast() : stored->SeekToFirst(); });
         }
         move_stored([&] { is_backward ? stored->SeekForPrev(*target) : stored->Seek(*target); });
-        if (!is_included && stored->Valid() && stored->key() == *target) {
+        if (!is_included && has_stored && stored_key == *target) {
             advance_stored();
         }
     }
@@ -300,16 +379,50 @@ class Cursor
         move_stored([&] { is_backward ? stored->Prev() : stored->Next(); });
     }
 
-    bool is_hidden(std::string_view key) const
+    /* If the program must not see the stored @key, this moves beyond it, and returns true. */
+    bool skips_hidden(std::string_view key)
     {
-        return source.database.is_reserved(key, family) ||
-               (changes != nullptr && changes->has_erased(key, moment));
+        if (const ErasedRange *erased = piece_with(key)) {
+            seek_stored(is_backward ? erased->first : erased->end, !is_backward);
+            return true;
+        }
+        if (source.database.is_reserved(key, family)) {
+            advance_stored();
+            return true;
+        }
+        return false;
+    }
+
+    /* Returns the piece that has erased the stored @key at the cursor's moment, or null. Pieces that are added
+     * during a walk are of later moments, so it may miss them. */
+    const ErasedRange *piece_with(std::string_view key)
+    {
+        if (changes == nullptr) {
+            return nullptr;
+        }
+        const auto lies_before = [&](const ErasedRange *range) { return less(key, range->first); };
+        const auto lies_after = [&](const ErasedRange *range) { return !less(key, range->end); };
+        const auto has_passed = [&](const ErasedRange *range) {
+            return range != nullptr && (is_backward ? lies_before(range) : lies_after(range));
+        };
+        if (!piece || has_passed(*piece)) {
+            piece = changes->next_piece(key, is_backward);
+        }
+        const ErasedRange *next = *piece;
+        if (next == nullptr || next->since > moment) {
+            return nullptr;
+        }
+        return (is_backward ? lies_after(next) : lies_before(next)) ? nullptr : next;
     }
 
     /* ---- the command's own changes ----------------------------------------------------------- */
 
     void seek_own(Value target, bool is_included)
     {
+        if (changes == nullptr) {
+            return;
+        }
+        piece.reset();
         const Changes::Keys &keys = changes->keys;
         if (!target) {
             own = is_backward ? keys.end() : keys.begin();

@@ -67,7 +67,7 @@ class DB final : public detail::RefusingDB
             timestamp->clear();
         }
         value->Reset();
-        Status status = get("Get", options, handle, key, *value->GetSelf());
+        Status status = get(options, handle, key, *value->GetSelf());
         if (status.ok()) {
             value->PinSelf();
         }
@@ -79,11 +79,17 @@ class DB final : public detail::RefusingDB
                   rocksdb::PinnableSlice *values, std::string *timestamps, Status *statuses,
                   bool = false) override
     {
+        get_all(options, n, of_keys, keys, statuses, [&](size_t i) {
+            values[i].Reset();
+            return values[i].GetSelf();
+        });
         for (size_t i = 0; i < n; i++) {
-            std::string *timestamp = timestamps != nullptr ? &timestamps[i] : nullptr;
-            statuses[i] = scope() != nullptr
-                              ? Get(options, of_keys[i], keys[i], &values[i], timestamp)
-                              : outside("MultiGet");
+            if (statuses[i].ok()) {
+                values[i].PinSelf();
+            }
+            if (timestamps != nullptr) {
+                timestamps[i].clear();
+            }
         }
     }
 
@@ -100,10 +106,29 @@ class DB final : public detail::RefusingDB
     {
         std::vector<Status> statuses(keys.size());
         values->assign(keys.size(), {});
-        for (size_t i = 0; i < keys.size(); i++) {
-            statuses[i] = get("MultiGet", options, of_keys[i], keys[i], (*values)[i]);
-        }
+        get_all(options, keys.size(), of_keys.data(), keys.data(), statuses.data(),
+                [&](size_t i) { return &(*values)[i]; });
         return statuses;
+    }
+
+    /* The base class would copy each value twice more for these. */
+    void MultiGet(const ReadOptions &options, size_t n, Handle **of_keys, const Slice *keys,
+                  rocksdb::PinnableSlice *values, Status *statuses, bool = false) override
+    {
+        MultiGet(options, n, of_keys, keys, values, nullptr, statuses);
+    }
+
+    void MultiGet(const ReadOptions &options, Handle *handle, size_t n, const Slice *keys,
+                  rocksdb::PinnableSlice *values, Status *statuses, bool = false) override
+    {
+        MultiGet(options, handle, n, keys, values, nullptr, statuses);
+    }
+
+    void MultiGet(const ReadOptions &options, Handle *handle, size_t n, const Slice *keys,
+                  rocksdb::PinnableSlice *values, std::string *timestamps, Status *statuses,
+                  bool = false) override
+    {
+        MultiGet(options, n, Handles(n, handle).data(), keys, values, timestamps, statuses);
     }
 #endif
 
@@ -560,12 +585,12 @@ class DB final : public detail::RefusingDB
         return engine.setup.families[place].options;
     }
 
-    Status get(const char *method, const ReadOptions &options, Handle *handle, const Slice &key,
+    Status get(const ReadOptions &options, Handle *handle, const Slice &key,
                std::string &value) const
     {
         Scope *const running = scope();
         if (running == nullptr) {
-            return outside(method);
+            return outside("Get");
         }
         detail::Source &source = running->source;
         detail::Moment moment = source.now;
@@ -577,9 +602,44 @@ class DB final : public detail::RefusingDB
         }
         if (status.ok()) {
             status = source.attempt(
-                [&] { is_found = source.find(key.ToStringView(), place, moment, value); });
+                [&] { is_found = source.find({key.ToStringView(), place, &value}, moment); });
         }
         return status.ok() && !is_found ? Status::NotFound() : status;
+    }
+
+    /* Reads @n keys, each into the string that @buffer_of returns for its number. */
+    template <typename BufferOf>
+    void get_all(const ReadOptions &options, size_t n, Handle *const *of_keys, const Slice *keys,
+                 Status *statuses, BufferOf buffer_of) const
+    {
+        std::vector<detail::Lookup> lookups;
+        lookups.reserve(n);
+        for (size_t i = 0; i < n; i++) {
+            detail::Lookup lookup = {keys[i].ToStringView(), 0, buffer_of(i)};
+            statuses[i] = find(of_keys[i], lookup.family);
+            if (statuses[i].ok()) {
+                lookups.push_back(lookup);
+            }
+        }
+        const Status of_all = find_all(options, lookups);
+        auto lookup = lookups.begin();
+        for (size_t i = 0; i < n; i++) {
+            if (statuses[i].ok()) {
+                statuses[i] = of_all.ok() && !lookup++->is_found ? Status::NotFound() : of_all;
+            }
+        }
+    }
+
+    Status find_all(const ReadOptions &options, std::vector<detail::Lookup> &lookups) const
+    {
+        Scope *const running = scope();
+        if (running == nullptr) {
+            return outside("MultiGet");
+        }
+        detail::Source &source = running->source;
+        detail::Moment moment = source.now;
+        const Status status = running->prepare(options, moment);
+        return status.ok() ? source.attempt([&] { source.find_all(lookups, moment); }) : status;
     }
 
     Status write(const char *method, Handle *handle, Change change) const

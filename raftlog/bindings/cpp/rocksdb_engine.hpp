@@ -14,6 +14,7 @@
 #include <raftguard/rocksdb_import.hpp>
 #include <raftguard/rocksdb_monitor.hpp>
 #include <raftguard/rocksdb_patience.hpp>
+#include <raftguard/rocksdb_periodic.hpp>
 #include <raftguard/rocksdb_unwritten.hpp>
 
 #include <rocksdb/snapshot.h>
@@ -49,6 +50,7 @@ struct Engine
     const std::shared_ptr<Compactor> compactor = std::make_shared<Compactor>();
     const std::shared_ptr<Metrics> metrics = std::make_shared<Metrics>();
     const std::shared_ptr<FlushedStates> states = std::make_shared<FlushedStates>();
+    Reminder reminder;
     /* These two are null while no database is open. */
     std::unique_ptr<Writer> database;
     std::unique_ptr<Transaction> transaction;
@@ -231,9 +233,9 @@ struct Engine
     uint64_t digest() const
     {
         if (transaction) {
-            return transaction->next.digest_with_time();
+            return transaction->next.compared_digest();
         }
-        return import ? import->record.digest_with_time() : 0;
+        return import ? import->record.compared_digest() : 0;
     }
 
     int apply(uint64_t index, std::string_view command, void *&result)
@@ -282,6 +284,9 @@ struct Engine
         /* Only a position without an entry can find the database unprepared. */
         Writer &writer = is_read_only ? writable() : opened();
         const bool wants_compaction = transaction->wants_compaction;
+        if (founds_from_state) {
+            transaction->continue_indexes(mark.index);
+        }
         transaction->commit(mark);
         publish_digest_kind();
         if (wants_compaction) {
@@ -375,6 +380,7 @@ struct Engine
             compactor->start(*database);
             if (setup.is_garbage) {
                 states->start(*database);
+                reminder.start(*database);
             }
         }
         /* This comes last, since it lets queries in, which must find a state to pin. */
@@ -396,6 +402,7 @@ struct Engine
 
     void close()
     {
+        reminder.stop();
         if (database) {
             catching([&] { database->write(); }); /* The Raft log has what a failure loses. */
             database->before_close();
@@ -478,6 +485,7 @@ struct Engine
         check(open() ? 0 : RGUARD_ECORRUPT);
         view->shortage.is_awaited = false; /* Nobody would repeat the flush that this waits for. */
         transaction->next.digest = taken->record.digest;
+        transaction->continue_indexes(mark.index);
         transaction->commit(mark);
         database->write();
         rocksdb::FlushOptions at_once;

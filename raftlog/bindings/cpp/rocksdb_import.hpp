@@ -9,45 +9,11 @@
  * counts as foreign, so a start after a kill begins again at step 1. */
 #pragma once
 
+#include <raftguard/rocksdb_import_log.hpp>
 #include <raftguard/rocksdb_snapshots.hpp>
 #include <raftguard/rocksdb_transaction.hpp>
 
-#include <rocksdb/wal_filter.h>
-
 namespace raftguard::rocks::detail {
-
-/* RocksDB takes a merge operand without an operator for the end of its log, and drops the rest in silence. */
-struct MergeDetector : rocksdb::WalFilter
-{
-    /* This is the program's own filter, or null. */
-    rocksdb::WalFilter *inner = nullptr;
-    bool has_found = false;
-
-    const char *Name() const override
-    {
-        return "raftguard.MergeDetector";
-    }
-
-    void ColumnFamilyLogNumberMap(const std::map<uint32_t, uint64_t> &logs,
-                                  const std::map<std::string, uint32_t> &ids) override
-    {
-        if (inner != nullptr) {
-            inner->ColumnFamilyLogNumberMap(logs, ids);
-        }
-    }
-
-    WalProcessingOption LogRecordFound(unsigned long long log, const std::string &file,
-                                       const rocksdb::WriteBatch &batch,
-                                       rocksdb::WriteBatch *changed, bool *is_changed) override
-    {
-        if (batch.HasMerge()) {
-            has_found = true;
-            return WalProcessingOption::kStopReplay;
-        }
-        return inner != nullptr ? inner->LogRecordFound(log, file, batch, changed, is_changed)
-                                : WalProcessingOption::kContinueProcessing;
-    }
-};
 
 class Import
 {
@@ -62,14 +28,20 @@ class Import
     {
         const int rv = catching([&] {
             const StoredOptions stored = stored_options(folder);
-            if (has_ttl(stored)) {
+            if (mentions(stored, "TtlCompactionFilter")) {
                 refuse(
                     "it is a DBWithTTL, whose values end with a time; copy its "
                     "pairs into a plain database with your program");
             }
+            if (mentions(stored, "Comparator.u64ts")) {
+                refuse(
+                    "its keys have timestamps; copy its pairs into a plain database with your "
+                    "program");
+            }
             logs = log_folder(stored, given.options.wal_dir);
             setup.options.wal_recovery_mode =
                 with_stored(given.options, stored, "wal_recovery_mode").wal_recovery_mode;
+            setup.options.allow_2pc = with_stored(given.options, stored, "allow_2pc").allow_2pc;
             setup.options.wal_filter = given.options.wal_filter;
             read();
         });
@@ -101,10 +73,6 @@ class Import
     }
 
   private:
-    static constexpr const char *HAS_MERGES =
-        "it has merge operands; with your program, flush all families and compact them by "
-        "CompactRange() with BottommostLevelCompaction::kForce";
-
     /* This is the adapter's setup, but it reads a write-ahead log as the old program does. */
     Setup setup;
     fs::path folder, logs;
@@ -115,10 +83,10 @@ class Import
         throw Refusal{RGUARD_EREFUSED, "is not imported, and is left as it is: " + why};
     }
 
-    static bool has_ttl(const StoredOptions &stored)
+    static bool mentions(const StoredOptions &stored, const char *text)
     {
-        return std::any_of(stored.begin(), stored.end(), [](const auto &option) {
-            return option.second.find("TtlCompactionFilter") != std::string::npos;
+        return std::any_of(stored.begin(), stored.end(), [&](const auto &option) {
+            return option.second.find(text) != std::string::npos;
         });
     }
 
@@ -146,15 +114,14 @@ class Import
 
     void read()
     {
-        MergeDetector merges;
-        merges.inner = setup.options.wal_filter;
+        LogInspector inspector(setup.options);
         Setup reading = setup;
-        reading.options.wal_filter = &merges;
+        reading.options.wal_filter = &inspector;
         reading.options.wal_dir = logs;
         reading.options.listeners.clear();
         const Database database(reading, folder, Database::Access::READ);
-        if (merges.has_found) {
-            refuse(HAS_MERGES);
+        if (const std::string why = inspector.objection(); !why.empty()) {
+            refuse(why);
         }
         /* An operand below a newer value shows in no read, but would fail a compaction. */
         for (rocksdb::ColumnFamilyHandle *family : database.present()) {
@@ -187,8 +154,8 @@ class Import
             const std::string_view key = pair->key().ToStringView();
             const std::string_view value = pair->value().ToStringView();
             const rocksdb::WideColumns &columns = pair->columns();
-            /* An earlier cluster has left this record, and the founding replaces it. */
-            if (family == database.n_families() && (key == RECORD_KEY || key == TIME_KEY)) {
+            /* An earlier cluster has left this record, and the founding goes on from it. */
+            if (family == database.n_families() && is_of_record(key)) {
                 continue;
             }
             if (family >= database.n_families() || database.is_reserved(key, family)) {

@@ -86,6 +86,11 @@ class Scope
         return given_number;
     }
 
+    bool has_number(uint64_t wanted) const
+    {
+        return given_number == wanted;
+    }
+
     /* Checks the @options of a read. If they have a snapshot, @moment becomes that snapshot's. */
     Status prepare(const rocksdb::ReadOptions &options, Moment &moment) const
     {
@@ -169,6 +174,19 @@ class Iterator final : public rocksdb::Iterator
         }
     }
 
+    /* As in RocksDB since 8.7, it then sees the present pairs even if it was made with a snapshot. */
+    Status Refresh() override
+    {
+        return refresh(nullptr);
+    }
+
+#if RGUARD_ROCKSDB_SINCE(8, 7)
+    Status Refresh(const rocksdb::Snapshot *snapshot) override
+    {
+        return refresh(snapshot);
+    }
+#endif
+
     Slice key() const override
     {
         return Valid() ? present_key : Slice();
@@ -241,12 +259,30 @@ class Iterator final : public rocksdb::Iterator
 
     Scope *scope() const
     {
-        return Scope::find([&](Scope &each) { return each.number() == scope_number; });
+        return Scope::find([&](const Scope &each) { return each.has_number(scope_number); });
     }
 
     static Value view_of(const Slice *bytes)
     {
         return bytes != nullptr ? Value(bytes->ToStringView()) : Value();
+    }
+
+    Status refresh(const rocksdb::Snapshot *snapshot)
+    {
+        Scope *const found = scope();
+        if (found == nullptr) {
+            return status();
+        }
+        rocksdb::ReadOptions options;
+        options.snapshot = snapshot;
+        Moment moment = found->source.end_moment();
+        Status refusal = found->prepare(options, moment);
+        if (!refusal.ok()) {
+            return refusal;
+        }
+        is_valid = false;
+        failure = found->source.attempt([&] { cursor->refresh(moment); });
+        return failure;
     }
 
     void seek(const Slice *target, bool backward)

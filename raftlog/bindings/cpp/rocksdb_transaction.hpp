@@ -56,7 +56,7 @@ class Reader : protected detail::Source
     std::optional<std::string> get(std::string_view key, size_t family = 0)
     {
         std::string value;
-        if (!find(key, checked(family), now, value)) {
+        if (!find({key, checked(family), &value}, now)) {
             return {};
         }
         return value;
@@ -137,10 +137,11 @@ class Transaction final : public Reader
     /* Store::submit() returns this text. A callback of rguard_submit() gets its address. */
     std::string result;
 
-    /* Returns the index of this command's entry. It is the same on all members, and higher for each command. */
+    /* Returns a number that is the same on all members, and higher for each command. It is the index of the
+     * command's entry, unless the cluster was founded from an earlier one's database. Then it goes on from there. */
     uint64_t index() const
     {
-        return entry;
+        return next.index_offset + entry;
     }
 
     void put(std::string_view key, std::string_view value, size_t family = 0)
@@ -205,9 +206,8 @@ class Transaction final : public Reader
     {
         changes.reserve(database.n_families());
         for (size_t i = 0; i < database.n_families(); i++) {
-            changes.push_back({detail::mix(0, database.setup.families[i].name),
-                               Changes::Keys(order_of(i), &memory),
-                               {}});
+            changes.emplace_back(detail::mix(0, database.setup.families[i].name), order_of(i),
+                                 &memory);
         }
     }
 
@@ -216,6 +216,13 @@ class Transaction final : public Reader
     {
         entry = index;
         time = next.time_ms = std::max(next.time_ms, leaders_time);
+    }
+
+    /* A cluster that is founded from an earlier one's database begins with a lower @index than that had. A founding
+     * that is repeated after a kill finds its own position, and adds nothing. */
+    void continue_indexes(uint64_t index)
+    {
+        next.index_offset += std::max(next.mark.index, index) - index;
     }
 
     std::string_view keep(std::string_view bytes)
@@ -295,8 +302,7 @@ class Transaction final : public Reader
     void clear()
     {
         for (Changes &own : changes) {
-            own.keys.clear();
-            own.ranges.clear();
+            own.clear();
         }
         memory.release();
         next = database.record;

@@ -32,7 +32,7 @@ class Unwritten : rocksdb::WriteBatch::Handler
         });
         query.reading.snapshot = stored->snapshot();
         for (size_t i = 0; i < database.handles.size(); i++) {
-            query.changes.push_back({0, Changes::Keys(query.order_of(i)), {}});
+            query.changes.emplace_back(0, query.order_of(i), std::pmr::new_delete_resource());
         }
         check(batch.VerifyChecksum());
         check(batch.Iterate(this));
