@@ -17,6 +17,7 @@ inline Families three_families(const rocksdb::ColumnFamilyOptions &options)
 {
     Families families = {{"default", options}, {"reversed", options}, {"prefixed", options}};
     families[1].options.comparator = rocksdb::ReverseBytewiseComparator();
+    families[1].options.enable_blob_files = true;
     families[2].options.prefix_extractor.reset(rocksdb::NewCappedPrefixTransform(1));
     return families;
 }

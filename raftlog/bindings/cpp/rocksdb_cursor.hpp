@@ -93,7 +93,7 @@ struct Source
         for (size_t i = 0; i < asked.size(); i++) {
             asked[i]->is_found = is_found(statuses[i]);
             /* The program gets a copy, because it may keep the value for longer than the database lives. */
-            if (asked[i]->is_found && values[i].IsPinned()) {
+            if (asked[i]->is_found && values[i].data() != asked[i]->value->data()) {
                 asked[i]->value->assign(values[i].data(), values[i].size());
             }
         }

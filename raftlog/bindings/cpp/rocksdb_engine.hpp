@@ -289,6 +289,7 @@ struct Engine
         }
         transaction->commit(mark);
         publish_digest_kind();
+        reminder.start(writer);
         if (wants_compaction) {
             compactor->compact_all(); /* Without a thread, it follows the next flush. */
         }
@@ -380,8 +381,8 @@ struct Engine
             compactor->start(*database);
             if (setup.is_garbage) {
                 states->start(*database);
-                reminder.start(*database);
             }
+            reminder.start(*database);
         }
         /* This comes last, since it lets queries in, which must find a state to pin. */
         is_read_only = access == Database::Access::READ;

@@ -12,9 +12,13 @@ namespace raftguard::rocks::detail {
 class Reminder
 {
   public:
-    /* Takes care of @opened until stop(), twice in the shortest period and at least once an hour. */
+    /* Takes care of @opened until stop(), twice in the shortest period and at least once an hour. A further
+     * call does nothing, unless the first has got no thread. */
     void start(Writer &opened)
     {
+        if (thread.joinable() || !opened.setup.is_garbage) {
+            return;
+        }
         uint64_t pause = LONGEST_PAUSE;
         for (const auto &family : opened.setup.families) {
             const uint64_t period = family.options.periodic_compaction_seconds;
@@ -23,8 +27,8 @@ class Reminder
         is_stopping = false;
         try {
             thread = std::thread([this, &opened, pause] { run(opened, pause); });
-        } catch (const std::system_error &) {
-            check(-EAGAIN);
+        } catch (const std::exception &) {
+            return; /* Memory or threads have run out. The next commit tries again. */
         }
     }
 
