@@ -15,7 +15,7 @@
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3),
 ##                    and under three lasting loads (BENCH='--only lasting' or '--only store' for one part);
 ##                    BENCH='--only faults --beside BUILD' times the way back from faults, in turns with another build
-## make bench-facade  each call of rocks::DB and of the adapter, beside plain RocksDB (BENCH=MultiGet for some rows; 2 minutes)
+## make bench-facade  each call of rocks::DB and of the adapter, beside plain RocksDB (BENCH=MultiGet for some rows; 5 minutes)
 ## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes),
 ##                    and the slowest restart in a cycle of snapshots (8 more; BENCH='--rows restarts' or 'stops' for one)
 ## make bench-submit  the section service of bench-cluster alone: a filled store, leader and follower, a slow link (90 seconds)

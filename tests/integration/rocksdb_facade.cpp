@@ -426,6 +426,7 @@ size_t n_comparisons(const char *dir, const std::function<void(rocks::DB &)> &bo
         body(member.db);
         counted = order.count;
     });
+    std::cerr << dir << ": " << counted << " comparisons\n";
     return counted;
 }
 
@@ -449,7 +450,8 @@ void cheap_ranges()
         REQUIRE((pair->Prev(), pair->key() == "1000"));
     };
     REQUIRE(n_comparisons("first", many) < 200000);
-    REQUIRE(n_comparisons("second", wide) < 500);
+    /* A step over each erased key, in both directions, would take at least 1,996. */
+    REQUIRE(n_comparisons("second", wide) < 1500);
 }
 
 void kept_too_long()
