@@ -420,6 +420,8 @@ size_t n_comparisons(const char *dir, const std::function<void(rocks::DB &)> &bo
             REQUIRE(member.db.Put({}, std::to_string(i), "v").ok());
         }
     });
+    /* A search of a memtable takes a random number of comparisons. */
+    REQUIRE(member.db.Flush({}).ok());
     size_t counted = 0;
     member.run([&] {
         order.count = 0;
