@@ -155,11 +155,12 @@ class Example(Rolling):
         for node in self.nodes[1:]:
             self.start(node, new)
         self.check()
-        with self.load():
-            last.stop()
-            self.start(last, old)
-            until(lambda: "its digest differs" in last.log.read_text(), "a refusal of the snapshot")
-        self.assertIsNone(self.keys(last))
+        last.stop()
+        self.start(last, old)
+        until(lambda: self.put(founder, "kx") == "OK" and "its digest differs" in last.log.read_text(), "a refusal")
+        self.assertNotEqual(last.get("/ready")[0], 200)
+        until(lambda: self.put(founder, "ky") == "OK", "a write")
+        self.acknowledged += "kx", "ky"
         last.stop()
         self.start(last, new)
         for node in self.nodes:

@@ -130,7 +130,7 @@ void scan(Side &side, size_t k)
     require(count == STEPS, "a scan");
 }
 
-enum class Kind { READ, WRITE, UPKEEP, UPKEEP_AFTER_WRITES };
+enum class Kind : uint64_t { READ, WRITE, UPKEEP, UPKEEP_AFTER_WRITES };
 
 struct Row
 {
@@ -300,6 +300,7 @@ double seconds_on(clockid_t clock)
 
 class Bench : LoneEngine {
    public:
+    /* NOLINTNEXTLINE(bugprone-random-generator-seed): each run draws the same. */
     Bench(const std::string &folder, size_t rounds, bool has_listener) : n_rounds(rounds)
     {
         if (has_listener) {
@@ -354,7 +355,7 @@ class Bench : LoneEngine {
     rocks::DB facade{store};
     Side ours{facade};
     std::unique_ptr<rocksdb::DB> plain;
-    std::mt19937 draw; /* NOLINT(bugprone-random-generator-seed): each run draws the same. */
+    std::mt19937 draw;
     /* The present command or query makes this call for each of these keys. */
     void (*call)(Side &, size_t) = nullptr;
     std::span<const size_t> given;
