@@ -154,7 +154,7 @@ class RandomDatabases(ImportTest):
                                 "track_and_verify_wals_in_manifest=true", "max_open_files=20"), draw.randrange(3))
         flaws = {flaw for flaw in ("merges", "forgets wal_dir", "db_paths", "bad block", "columns")
                  if draw.random() < 0.1}
-        kind = draw.choice((None, None, None, "optimistic", "committed", "committed", "committed", "prepared", "unprepared"))
+        kind = draw.choice((None, "committed") * 3 + ("optimistic", "prepared", "unprepared"))
         flaws |= {"policy"} if kind in ("prepared", "unprepared") else set()
         flaws |= {"undecided"} if kind not in (None, "optimistic") and draw.random() < 0.15 else set()
         flaws = {"timestamps"} if kind is None and draw.random() < 0.15 else flaws
