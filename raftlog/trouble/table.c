@@ -162,7 +162,7 @@ static const struct rguard_trouble rows[] = {
      "steps forward to them, and whatever is due by then expires. A time that is ahead loses only "
      "86 s a day. It still measures lifetimes, so have clients give those in place of dates."},
     {"time_stands", LASTS, CRITICAL, "Queries fail, because the leader cannot advance the time.",
-     "Free space on the disks. If the engine has failed, make its apply() take a command that is "
+     "Free space on the disks. If the engine has failed, mend its apply() for a command that is "
      "NULL."},
     {"no_time", LASTS, WARNING, "The engine asks for the time, and commands have none yet.",
      "Start and upgrade the member that is named, or submit one command that needs the version "

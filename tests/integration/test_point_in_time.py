@@ -91,8 +91,10 @@ class ToTime(ClusterTest):
         return node
 
     def test_stamps_are_listed_and_choose_the_same_entry_in_every_zone(self) -> None:
-        node = Stamped(self).start(**TIME, **LATER)
+        node = Stamped(self).start()
         node.write(1)
+        node.kill()
+        node.start(**TIME, **LATER)
         node.write(VERSIONED)
         stamps = []
         for amount in 2, 4, 8:

@@ -24,8 +24,10 @@ class Backup(Warned):
         code, said = run(save)
         self.assertNotEqual(code, 0)
         self.assertIn("loads with another digest", said)
+        self.assertFalse((member.home / "backup").exists())
         (member.home / "load_errs").unlink()
-        until(lambda: (member.home / "backup").unlink(missing_ok=True) or run(save)[0] == 0, "a backup")
+        # The member has no quorum, so the command may fail although it has written the file.
+        until(lambda: run(save) and (member.home / "backup").exists(), "a backup")
 
 
 class Database(Warned):

@@ -99,7 +99,7 @@ TEST(a_process_may_end_for_a_fault_that_has_struck_it)
 {
     ends_for("damage_while_awaiting_resync", "it cannot take part");
     ends_for("full_disk_at_founding", "its storage failed");
-    ends_for("crashing_snapshots_fill_disk", "its state is wrong");
+    ends_for("bad_sender_is_elected_again", "its state is wrong");
     ends_for("sole_voter_waits_then_loads_wrongly", "it cannot take part");
     ends_for("misdirected_write_hits_table", "policy is restart");
 }

@@ -181,7 +181,7 @@ static void tell_the_time(rguard_replica_options options)
     options.heartbeat_ms = 20;
     raftguard::service<timed> s(options);
     const std::int64_t before = std::time(nullptr) - 1;
-    assert(s.submit({}).get() == 0);
+    assert(s.submit({}).get() / 1000 >= before);
     assert(s.submit_versioned(1, {}).get() / 1000 >= before);
     while (s.read("", [](const timed &t) { return t.ticks; }) == 0) {
         std::this_thread::sleep_for(std::chrono::milliseconds(10));
