@@ -235,7 +235,8 @@ class Ledger(Rolling):
         for node, how in zip(self.nodes, ("stopped", "killed", "rebuilt")):
             self.change(node, BIN / "rocksdb-ledger", how)
             for leader in self.nodes:
-                until(lambda leader=leader: run(f"rguard-member {leader.address} lead {leader.id}")[0] == 0, "a leader")
+                lead = f"rguard-member {' '.join(each.address for each in self.nodes)} lead {leader.id}"
+                until(lambda leader=leader, lead=lead: leader.leads() or run(lead) is None, "a leader")
                 before = 1000 * time.time()
                 times += self.time(leader, "W"), self.time(node, "R")
                 self.assertTrue(before - 100 < times[-2] <= times[-1] < 1000 * time.time() + 100, times)
