@@ -11,7 +11,7 @@
 ## make bench-sqlite  writes a second and CPU time of a guarded SQLite cluster, beside glibc, Scudo and secure mimalloc (2 minutes)
 ##                    with SIZE=50M: in a store of that size (4 minutes; half of that with BENCH='--load pipelined')
 ## make bench-etcd    failover, writes a second and latency of a service, beside the etcd on PATH (SIZE=100M; 13 minutes)
-## make bench-backup  the lag and the cost of an archive that follows, and a save and a restore beside cp (SIZE=5G; 10 minutes)
+## make bench-backup  the lag and the cost of an archive that follows, and a save and a restore beside cp (SIZE=5G; 13 minutes)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3),
 ##                    and under three lasting loads (BENCH='--only lasting' or '--only store' for one part);
