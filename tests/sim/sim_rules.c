@@ -305,6 +305,10 @@ void rules_delivering(struct node *n, const struct rguard_frame *f, vtime sent)
     if (term == 0 || term < t->term || n->raft == NULL) {
         return;
     }
+    /* Only libraft's messages move their receiver to a later term. Until then it rightly counts what it was told. */
+    if (term > n->raft->current_term && f->type > RAFT_IO_TIMEOUT_NOW) {
+        return;
+    }
     if (term > t->term) {
         *t = (struct told){.term = term};
     }

@@ -438,7 +438,10 @@ void lasting_observe(struct node *n)
         note_slow_member(n);
     }
     n->lost_snapshots_in = n->boot > n->lost_snapshots_in ? 0 : n->lost_snapshots_in;
-    n->was_sole_voter = rguard__conf_lone(&n->raft->configuration, n->id);
+    /* A start knows nothing of a promotion that has not reached the disk. */
+    const bool is_unstored = n->raft->configuration_uncommitted_index > n->raft->last_stored;
+    n->was_sole_voter =
+        rguard__conf_lone(&n->raft->configuration, n->id) || (n->was_sole_voter && is_unstored);
     n->has_trimmed_log |=
         rguard__snapshot_index(n->raft) != 0 && rguard_wal_first_index(guarded_log(n)) != 1;
     n->has_had_vote |= log_last(n->raft) > 1 && guarded_votes(n);
