@@ -148,7 +148,8 @@ static bool continues_a_stamp(const struct node *n, int64_t ms)
 
 static bool has_led_for(const struct node *n, int64_t ms)
 {
-    return n->w->now - n->leads_since >= (vtime)ms * MS;
+    return n->clocks.led_in == n->raft->current_term &&
+           n->w->now - n->clocks.led_at >= (vtime)ms * MS;
 }
 
 /* Judges the time @ms that the clock of the leader @n shows now. */
@@ -196,6 +197,10 @@ static void judge_step(struct node *n, int64_t ms)
 void clocks_observe(struct node *n)
 {
     const struct rguard_clock *c = &replica_of(n)->peers.clock;
+    if (n->raft->state == RAFT_LEADER && n->clocks.led_in != n->raft->current_term) {
+        n->clocks.led_in = n->raft->current_term;
+        n->clocks.led_at = n->w->now;
+    }
     if (!c->is_set) {
         return;
     }

@@ -30,6 +30,9 @@ struct clocks
     /* As the leader of this term it has had to begin that time, perhaps without the clock of some voter. */
     uint64_t began_in;
     bool began_in_doubt;
+    /* It has last begun to lead in this term, at this time. */
+    uint64_t led_in;
+    vtime led_at;
 };
 
 /* This is what the oracle knows of the cluster's time. */
