@@ -7,7 +7,7 @@
 
 struct rguard_peers;
 
-/* The cluster's time is far from the wall clocks beyond this many ms. */
+/* The cluster's time counts as far from the wall clocks if it differs from them by more than this many ms. */
 #define RGUARD_CLOCK_FAR_MS 1000
 /* It steps forward to them after it has been far behind for this many ms. */
 #define RGUARD_CLOCK_STEP_AFTER_MS 300000
